@@ -62,13 +62,20 @@ pub(super) fn search(
 /// Guesses that may be taken back where old ones are kept for good.
 const OPEN_GUESSES: usize = if cfg!(test) { 2 } else { 128 };
 
+/// The place of a read among the steps of all transactions. Open reads are not among these steps:
+/// they stand before the next certain one, in their own order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Turn {
+    n_before: usize,
+    open: u32,
+}
+
 /// A read of a transaction, as far as its source is known.
 #[derive(Clone, Copy)]
 struct Seen {
     key: Key,
     version: u32,
-    /// Its place among the steps of all transactions.
-    step: usize,
+    turn: Turn,
     /// The way that says so; nothing for a certain one.
     way: Option<Way>,
 }
@@ -169,7 +176,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         let way = *self.tried[read as usize].iter().find(is_right)?;
         let OpenRead { key, step, .. } = self.open[read as usize];
         let version = self.version(read, self.matters[way as usize / 2].1);
-        Some(Seen { key, version, step, way: Some(way) })
+        Some(Seen { key, version, turn: Turn { n_before: step, open: read }, way: Some(way) })
     }
 
     fn version(&self, read: u32, source: u32) -> u32 {
@@ -217,7 +224,8 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         }
         let (read, source) = self.matters[way as usize / 2];
         let OpenRead { reader, key, step, .. } = self.open[read as usize];
-        let seen = Seen { key, version: self.version(read, source), step, way: Some(way) };
+        let turn = Turn { n_before: step, open: read };
+        let seen = Seen { key, version: self.version(read, source), turn, way: Some(way) };
         if let Some(writer) = self.writer(seen.version) {
             let edge = (self.points.end(writer), self.points.begin(reader));
             if self.solver.insert(edge, &[way])?.is_none() {
@@ -234,7 +242,7 @@ impl<'s, 'f, 'a> Search<'s, 'f, 'a> {
         let in_turn = isolation == Isolation::MonotonicReadCommitted;
         for other in others {
             for (first, second) in [(seen, other), (other, seen)] {
-                if (!in_turn || first.step < second.step)
+                if (!in_turn || first.turn < second.turn)
                     && let Some(writer) = self.writer(first.version)
                     && !self.sees(reader, writer, first.way, second)?
                 {
@@ -392,7 +400,14 @@ fn certain(facts: &Facts<'_>, transaction: u32) -> Vec<Seen> {
     let reads =
         steps.filter(|(_, packed)| !matches!(packed.step(), Step::Append(_) | Step::Write(_)));
     let seen = facts.reads_of(transaction).iter().zip(reads);
-    seen.map(|(&Read { key, version }, (step, _))| Seen { key, version, step, way: None }).collect()
+    let turn = |n_before| Turn { n_before, open: u32::MAX };
+    seen.map(|(&Read { key, version }, (step, _))| Seen {
+        key,
+        version,
+        turn: turn(step),
+        way: None,
+    })
+    .collect()
 }
 
 /// Who wrote the key of each open read before, in the same session.

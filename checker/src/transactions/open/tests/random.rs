@@ -70,12 +70,15 @@ impl Store {
             held.push(versions[versions.len().saturating_sub(back)].clone());
         }
         let (mut asked, mut answered) = (Vec::new(), Vec::new());
-        for _ in 0..self.chance.random_range(1..=2) {
+        for _ in 0..self.chance.random_range(1..=3) {
             let number = self.chance.random_range(0..self.versions.len());
             let key = ["x", "y"][number];
             if self.chance.random_bool(0.5) {
+                // Each read may be of another moment.
+                let old = self.versions[number].choose(&mut self.chance).expect("a version");
+                let seen = if self.chance.random_bool(staleness) { old } else { &held[number] };
                 asked.push(format!(r#"["r","{key}",null]"#));
-                answered.push(format!(r#"["r","{key}",{}]"#, held[number]));
+                answered.push(format!(r#"["r","{key}",{seen}]"#));
             } else {
                 let (step, after) = self.change(key, &held[number].clone());
                 held[number] = after;
