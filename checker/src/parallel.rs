@@ -15,6 +15,8 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
+use crate::sorting::LightSort as _;
+
 /// Going through fewer operations takes less time than starting a thread.
 const FEW_OPERATIONS: usize = 4_000;
 
@@ -37,7 +39,7 @@ pub fn map<T: Sync, R: Send>(
     work: impl Fn(&T) -> R + Sync,
 ) -> Vec<R> {
     let mut order: Vec<usize> = (0..items.len()).collect();
-    order.sort_by_key(|&place| std::cmp::Reverse(weight(&items[place])));
+    order.light_sort_by_key(|&place| std::cmp::Reverse(weight(&items[place])));
     let next = AtomicUsize::new(0);
     let work_until_done = || {
         let mut done = Vec::new();
@@ -58,7 +60,7 @@ pub fn map<T: Sync, R: Send>(
         }
         done
     });
-    done.sort_unstable_by_key(|&(place, _)| place);
+    done.light_sort_by_key(|&(place, _)| place);
     done.into_iter().map(|(_, result)| result).collect()
 }
 

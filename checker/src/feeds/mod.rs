@@ -29,6 +29,7 @@ use crate::history::History;
 use crate::history::feeds::{Opening, What};
 use crate::history::mark::Header;
 use crate::judge::{Class, RuleFinding};
+use crate::sorting::LightSort as _;
 use crate::verdict::Verdict;
 
 /// Name of the rule, and the field of a header that says what its feeds do not promise.
@@ -110,7 +111,7 @@ pub(crate) fn findings(
     }
     compared::judge(history, &written, &orders, allowed, &mut broken);
     // Stable: of one rule the first.
-    broken.sort_by_key(|broken| broken.rule);
+    broken.light_sort_by_key(|broken| broken.rule);
     let mut findings: Vec<RuleFinding> = Vec::new();
     for same in broken.chunk_by(|one, other| one.rule == other.rule) {
         let Broken { rule, message, evidence } = &same[0];

@@ -49,6 +49,15 @@ pub fn parts(header: &Header) -> Option<Vec<Part>> {
     Vec::deserialize(header.extra.get(PARTS)?).ok()
 }
 
+/// Whether each operation of a history belongs to one of these workloads, and to no other.
+pub(crate) fn cover(parts: &[Part], history: &History) -> bool {
+    let seats = history.header.as_ref().and_then(|header| header.extra.get(SEATS)?.as_u64());
+    let has_one = |operation: &Operation, seats| {
+        parts.iter().filter(|part| part.has(operation.process, seats)).count() == 1
+    };
+    seats.is_some_and(|seats| history.operations.iter().all(|operation| has_one(operation, seats)))
+}
+
 /// The workloads that were left out.
 pub fn left_out(history: &History) -> Vec<LeftOut> {
     let is_one = |mark: &&Mark| {

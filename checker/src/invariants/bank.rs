@@ -15,6 +15,7 @@ use super::object::{Act, Object};
 use super::{Breach, Exhibit, Rule, Ruling};
 use crate::history::formats::interpret::number_of;
 use crate::history::values::ValueId;
+use crate::sorting::LightSort as _;
 
 pub(super) static RULE: Rule = Rule {
     functions: FUNCTIONS,
@@ -54,7 +55,7 @@ struct Balances {
 
 fn judge(object: &Object<'_>, allows_negative: bool) -> Ruling {
     let mut reads: Vec<Act<'_>> = object.acts().filter(observes).collect();
-    reads.sort_unstable_by_key(|read| (read.ended_ns, read.place));
+    reads.light_sort_by_key(|read| (read.ended_ns, read.place));
     let mut first: Option<(Act<'_>, Balances)> = None;
     let mut doubt = None;
     for read in reads {

@@ -11,6 +11,7 @@ use super::breach::{Words, shown};
 use super::object::{Act, Object};
 use super::{Breach, Exhibit, Rule, Ruling};
 use crate::model::Value;
+use crate::sorting::LightSort as _;
 
 pub(super) static RULE: Rule = Rule {
     functions: &["transfer"],
@@ -43,7 +44,7 @@ fn judge(object: &Object<'_>) -> Ruling {
         }
     }
     // At equal times money comes in first, as the two may have been open together.
-    steps.sort_unstable_by_key(|&(time_ns, takes, place, ..)| (time_ns, takes, place));
+    steps.light_sort_by_key(|&(time_ns, takes, place, ..)| (time_ns, takes, place));
     let mut accounts: FxHashMap<Value, (i128, Vec<usize>)> = FxHashMap::default();
     for (_, _, place, account, amount) in steps {
         let (balance, places) = accounts.entry(account.clone()).or_default();

@@ -21,6 +21,7 @@ use super::object::{Act, Object};
 use super::{Breach, Exhibit, Rule, Ruling};
 use crate::history::History;
 use crate::history::mark::LEASE_MS;
+use crate::sorting::LightSort as _;
 
 pub(super) static RULE: Rule = Rule {
     functions: &["acquire", "release"],
@@ -46,7 +47,7 @@ struct Hold {
 
 fn judge(object: &Object<'_>) -> Ruling {
     let mut holds = holds(object);
-    holds.sort_unstable_by_key(|hold| (hold.from_ns, hold.acquired));
+    holds.light_sort_by_key(|hold| (hold.from_ns, hold.acquired));
     let mut longest: Option<Hold> = None;
     for hold in holds {
         if let Some(before) = longest.filter(|before| before.until_ns > hold.from_ns) {
@@ -67,7 +68,7 @@ fn holds(object: &Object<'_>) -> Vec<Hold> {
     }
     let mut holds = Vec::new();
     for acts in by_process.values_mut() {
-        acts.sort_by_key(|act| act.began_ns);
+        acts.light_sort_by_key(|act| act.began_ns);
         for (act, next) in acts.iter().zip(acts.iter().skip(1)) {
             let is_proved = object.history.header.is_some() || next.f == "release" && next.is_ok();
             if act.f != "acquire" || !act.is_ok() || !is_proved {

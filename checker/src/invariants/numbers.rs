@@ -15,7 +15,8 @@ use super::object::{Act, Object};
 use super::{Breach, Exhibit};
 use crate::history::History;
 use crate::linearizability::ByKey;
-use crate::model::{Call, Counter, CounterOp, Model, Value};
+use crate::model::{Call, Counter, CounterOp, Echoes, Model, Value};
+use crate::sorting::LightSort as _;
 
 mod bounds;
 
@@ -26,18 +27,20 @@ pub(super) struct Addition<'a> {
     pub(super) amount: i64,
     /// The number that it returned.
     said: Option<i64>,
-    /// The same, unless it repeats the argument, which may be a recorder's echo.
+    /// The same, unless it is a recorder's echo of the argument.
     pub(super) returned: Option<i64>,
 }
 
 /// # Errors
 /// The reason why the object cannot be judged: an amount is not an integer.
 pub(super) fn additions<'a>(object: &Object<'a>) -> Result<Vec<Addition<'a>>, String> {
+    let operations = object.places.iter().map(|&place| &object.history.operations[place as usize]);
+    let echoes = Echoes::among(object.history, operations);
     let of = |act: Act<'a>| {
         let call = Call::of(object.history, &object.history.operations[act.place]);
         let Ok(Some(CounterOp::Add(amount))) = Counter.read(&call) else { return Err(act.doubt()) };
         let said = call.seen.as_ref().and_then(Value::integer);
-        let returned = said.filter(|_| call.seen.as_ref() != Some(&call.argument));
+        let returned = echoes.number(&call);
         Ok(Addition { act, amount, said, returned })
     };
     object.acts().filter(|act| act.f != "read").map(of).collect()
@@ -62,7 +65,7 @@ pub(crate) fn may_be_foreign(history: &History) -> bool {
         for addition in &additions {
             let Some(number) = addition.said else { continue };
             are_same &= *first.get_or_insert(number) == number;
-            let is_told = addition.returned.is_some();
+            let is_told = number != addition.amount;
             fits |= is_told && (bounds.allow(addition, true) || bounds.allow(addition, false));
         }
     }
@@ -85,7 +88,7 @@ fn out_of_order(object: &Object<'_>, additions: &[Addition<'_>]) -> Option<Breac
     let number = |addition: &Addition<'_>| Some((addition.returned?, addition.act.place));
     let mut told: Vec<&Addition<'_>> =
         additions.iter().filter(|addition| addition.returned.is_some()).collect();
-    told.sort_unstable_by_key(|addition| (addition.act.ended_ns, addition.act.place));
+    told.light_sort_by_key(|addition| (addition.act.ended_ns, addition.act.place));
     let mut owners: FxHashMap<i64, usize> = FxHashMap::default();
     for (number, place) in told.iter().copied().filter_map(number) {
         if let Some(first) = owners.insert(number, place) {
@@ -94,7 +97,7 @@ fn out_of_order(object: &Object<'_>, additions: &[Addition<'_>]) -> Option<Breac
     }
     let mut ended = told.clone().into_iter().peekable();
     let mut highest: Option<(i64, usize)> = None;
-    told.sort_unstable_by_key(|addition| (addition.act.began_ns, addition.act.place));
+    told.light_sort_by_key(|addition| (addition.act.began_ns, addition.act.place));
     for addition in told {
         while let Some(before) = ended.next_if(|it| it.act.ended_ns < addition.act.began_ns) {
             highest = highest.max(number(before));

@@ -21,6 +21,7 @@ use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
 use crate::linearizability::ByKey;
 use crate::model::Value;
+use crate::sorting::LightSort as _;
 
 pub(super) static OWNER: Rule =
     rule(|object, _| judge(object, Kind { again: false, fenced: false }));
@@ -78,7 +79,7 @@ fn judge(object: &Object<'_>, kind: Kind) -> Ruling {
     if let Some((first, second)) = record.twice {
         return Ok(Some(acquired_twice(object, first, second)));
     }
-    record.holds.sort_by_key(|hold| (hold.from_ns, hold.until_ns));
+    record.holds.light_sort_by_key(|hold| (hold.from_ns, hold.until_ns));
     let mut longest: Option<&Hold> = None;
     for hold in &record.holds {
         if let Some(before) = longest.filter(|before| before.until_ns > hold.from_ns) {
@@ -110,7 +111,7 @@ impl Record {
         }
         let mut record = Record::default();
         for acts in by_process.values_mut() {
-            acts.sort_by_key(|act| (act.began_ns, act.ended_ns));
+            acts.light_sort_by_key(|act| (act.began_ns, act.ended_ns));
             record.take(acts, kind);
         }
         record
@@ -225,7 +226,7 @@ pub(crate) fn gives_older_number(history: &History) -> bool {
                 .collect();
             by_end.sort_unstable();
             let mut by_begin = by_end.clone();
-            by_begin.sort_unstable_by_key(|&(_, began_ns, _)| began_ns);
+            by_begin.light_sort_by_key(|&(_, began_ns, _)| began_ns);
             let (mut before, mut highest) = (by_end.into_iter().peekable(), None);
             by_begin.into_iter().any(|(_, began_ns, number)| {
                 while let Some((.., earlier)) = before.next_if(|earlier| earlier.0 < began_ns) {

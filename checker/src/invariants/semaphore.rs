@@ -14,6 +14,7 @@ use super::{Breach, Exhibit, Rule, Ruling};
 use crate::history::History;
 use crate::linearizability::ByKey;
 use crate::model::ModelChoice;
+use crate::sorting::LightSort as _;
 
 pub(super) static RULE: Rule = Rule {
     functions: &["acquire", "release"],
@@ -61,7 +62,7 @@ pub(crate) fn most_held(history: &History) -> usize {
 fn peaks<'a>(object: &Object<'a>) -> impl Iterator<Item = Peak> + use<'a> {
     let mut steps: Vec<(i64, bool, Act<'a>)> = object.acts().filter_map(step).collect();
     // At equal times a release comes first, as the two may have been open together.
-    steps.sort_unstable_by_key(|(time_ns, takes, act)| (*time_ns, *takes, act.place));
+    steps.light_sort_by_key(|(time_ns, takes, act)| (*time_ns, *takes, act.place));
     let (mut open, mut spare, mut most): (Vec<Act<'a>>, usize, usize) = (Vec::new(), 0, 0);
     steps.into_iter().filter_map(move |(_, takes, act)| {
         if !takes {

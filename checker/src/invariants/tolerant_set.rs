@@ -15,6 +15,7 @@ use super::object::{Act, Object};
 use super::{Breach, Exhibit, Rule, Ruling};
 use crate::history::values::ValueId;
 use crate::model::Value;
+use crate::sorting::LightSort as _;
 
 pub(super) static RULE: Rule = Rule {
     functions: &["add", "read"],
@@ -36,7 +37,7 @@ fn judge_full(object: &Object<'_>) -> Ruling {
         return Ok(Some(breach));
     }
     let mut reads: Vec<Act<'_>> = object.acts().filter(|act| (RULE.observes)(act)).collect();
-    reads.sort_unstable_by_key(|read| (read.ended_ns, read.seen_line()));
+    reads.light_sort_by_key(|read| (read.ended_ns, read.seen_line()));
     let Some(last) = reads.last() else { return Ok(None) };
     let members = |read: &Act<'_>| read.seen().members().ok_or_else(|| read.doubt());
     let kept: FxHashSet<Value> = members(last)?.into_iter().collect();

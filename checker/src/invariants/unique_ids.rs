@@ -9,6 +9,7 @@ use super::breach::{Words, shown};
 use super::object::{Act, Object};
 use super::{Breach, Exhibit, Rule, Ruling};
 use crate::history::values::ValueId;
+use crate::sorting::LightSort as _;
 
 pub(super) static RULE: Rule = Rule {
     functions: &["generate"],
@@ -28,7 +29,7 @@ fn judge(object: &Object<'_>) -> Ruling {
         ));
     }
     // The first id to be given again proves it first.
-    given.sort_unstable_by_key(|act| (act.ended_ns, act.place));
+    given.light_sort_by_key(|act| (act.ended_ns, act.place));
     let mut owners: FxHashMap<ValueId, usize> = FxHashMap::default();
     let twice = given.iter().find_map(|act| Some((owners.insert(act.seen_id(), act.place)?, act)));
     Ok(twice.map(|(first, second)| {

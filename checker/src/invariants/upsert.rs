@@ -11,6 +11,7 @@ use super::object::{Act, Object};
 use super::{Breach, Exhibit, Rule, Ruling};
 use crate::history::values::ValueId;
 use crate::model::Value;
+use crate::sorting::LightSort as _;
 
 pub(super) static RULE: Rule = Rule {
     functions: &["upsert", "read"],
@@ -34,7 +35,7 @@ fn judge(object: &Object<'_>) -> Ruling {
         }
     }
     let mut reads: Vec<Act<'_>> = object.acts().filter(|act| (RULE.observes)(act)).collect();
-    reads.sort_unstable_by_key(|read| (read.ended_ns, read.place));
+    reads.light_sort_by_key(|read| (read.ended_ns, read.place));
     for read in reads {
         let ids = read.seen().members().ok_or_else(|| read.doubt())?;
         let mut made: FxHashMap<Value, (&Value, &Act<'_>)> = FxHashMap::default();

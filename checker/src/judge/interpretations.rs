@@ -11,8 +11,8 @@ use super::{Judgement, Promised, Traces, judge_promised, judge_with, strangers};
 use crate::history::History;
 use crate::history::formats::Order;
 use crate::history::formats::interpret::{
-    Elements, Interpretations, Nulls, Unwritten, initial_flag, returned_elements, with_count,
-    with_first_writes, with_initial,
+    Elements, Interpretation, Interpretations, Nulls, Unwritten, initial_flag, only_read_counters,
+    returned_elements, with_count, with_first_writes, with_initial,
 };
 use crate::history::operation::{Function, KeyId, Operation, Outcome};
 use crate::history::values::ValueId;
@@ -41,16 +41,28 @@ pub fn judge_interpretations_at(
     judging: &Judging<'_>,
     level: Option<Level>,
 ) -> Judgement {
-    let promised = Promised { level, may_begin_with_values: !all.initial_is_known };
+    let promised = Promised {
+        level,
+        may_begin_with_values: !all.initial_is_known,
+        lacks_real_time: all.lacks_real_time,
+    };
     let judged = |history: &History| judge_one(history, traces, judging, promised, all);
-    let flags: Vec<&[&'static str]> =
-        std::iter::once(&all.main).chain(&all.others).map(|one| &one.flags[..]).collect();
-    let breaks_ties = matches!(&all.others[..], [other] if other.history.moments.only_break_ties())
-        && all.main.flags == [Order::Time.flag()];
-    let judgement = in_all_readings(&flags, breaks_ties, |place| match place.checked_sub(1) {
-        None => judged(&all.main.history),
-        Some(place) => judged(&all.others[place].history),
-    });
+    let mut readings: Vec<&Interpretation> =
+        std::iter::once(&all.main).chain(&all.others).collect();
+    // `[7]` is a set, or a counter in brackets. The model says which.
+    if let Some(model) = judging.model.filter(|_| readings.len() > 1) {
+        let fits = |one: &&Interpretation| match ModelChoice::guessed(&one.history) {
+            guessed @ (ModelChoice::Set | ModelChoice::Counter) => guessed.noun() == model.noun(),
+            _ => true,
+        };
+        if readings.iter().any(fits) {
+            readings.retain(fits);
+        }
+    }
+    let flags: Vec<&[&'static str]> = readings.iter().map(|one| &one.flags[..]).collect();
+    let breaks_ties = matches!(readings[..], [main, other]
+        if other.history.moments.only_break_ties() && main.flags == [Order::Time.flag()]);
+    let judgement = in_all_readings(&flags, breaks_ties, |place| judged(&readings[place].history));
     if judgement.verdict != Verdict::Invalid {
         return judgement;
     }
@@ -148,6 +160,9 @@ fn judge_one(
         return judge_promised(history, traces, judging, promised);
     }
     let judged = |history: &History| judge_elements(history, traces, judging, promised, all);
+    if judging.model.is_some_and(|model| model.noun() == ModelChoice::Counter.noun()) {
+        return judged(only_read_counters(history).as_ref().unwrap_or(history));
+    }
     match returned_elements(history) {
         None | Some((Elements::Asked, _)) => judged(history),
         Some((Elements::Returned, returned)) => {

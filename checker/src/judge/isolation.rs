@@ -11,6 +11,7 @@ use super::{Judged, Judgement, Promised, operations};
 use crate::history::History;
 use crate::history::formats::interpret::initial_flag;
 use crate::history::mark::PROMISES;
+use crate::history::operation::Operation;
 use crate::model::ModelChoice;
 use crate::transactions::{Before, Level, Levels, Options, Order, Violation, of_history};
 use crate::verdict::Verdict;
@@ -40,22 +41,20 @@ pub(super) fn by_level(
     timeline: &Timeline,
 ) -> Option<Judged> {
     let level = match judging.model {
-        None => given.level.or_else(|| promised(history)),
-        // A store with names for its registers is strictly serializable.
-        Some(ModelChoice::Kv) => Some(Level::STRICT_SERIALIZABLE),
-        Some(ModelChoice::Counter | ModelChoice::PlainCounter) => {
+        None | Some(ModelChoice::Counter | ModelChoice::PlainCounter) => {
             given.level.or_else(|| promised(history))
         }
-        Some(_) => return None,
+        // A store with names for its registers is strictly serializable.
+        Some(ModelChoice::Kv) => given.level.or(Some(Level::STRICT_SERIALIZABLE)),
+        Some(_) => Some(given.level?),
     };
     let is_txn = |operation| history.function(operation) == "txn";
     if !history.operations.iter().all(is_txn) {
-        let level = match judging.model {
-            None => level,
-            Some(ModelChoice::Counter | ModelChoice::PlainCounter) => given.level,
-            Some(_) => None,
-        }?;
-        return operations::by_level(history, judging, given, level, timeline);
+        let level = if judging.model.is_none() { level } else { given.level };
+        let is_of_kv = matches!(judging.model, None | Some(ModelChoice::Kv));
+        let of_lists =
+            || (is_of_kv && appends_elements(history)).then_some(Level::STRICT_SERIALIZABLE);
+        return operations::by_level(history, judging, given, level.or_else(of_lists)?, timeline);
     }
     let model = ModelChoice::declared(history).unwrap_or_else(|| ModelChoice::guessed(history));
     if level.is_none() && model != ModelChoice::Kv {
@@ -74,6 +73,7 @@ pub(super) fn by_level(
     let options = Options::default().with_stop(judging.options.stop);
     let mut levels = Levels::of(&all, &options).ok()?;
     levels.promised = level;
+    levels.has_real_time = !given.lacks_real_time;
     let mut judged = of_levels(judging, levels, timeline);
     // Nothing holds for sure if nobody knows what a transaction read.
     if let Some(doubt) = history.doubts.first() {
@@ -83,6 +83,15 @@ pub(super) fn by_level(
         }
     }
     Some(judged)
+}
+
+/// Whether a plain append adds something else than text, so that its key is a list.
+fn appends_elements(history: &History) -> bool {
+    let is_one = |operation: &Operation| {
+        history.function(operation) == "append"
+            && !history.value(operation.argument).starts_with('"')
+    };
+    history.functions.find("append").is_some() && history.operations.iter().any(is_one)
 }
 
 /// The level that the history's header names.
@@ -185,9 +194,9 @@ pub(super) fn named(level: Level) -> String {
 
 fn of_promise(levels: &Levels, level: Level) -> RuleFinding {
     match levels.holds(level) {
-        Some(true) if level.order == Order::RealTime && !levels.has_begins => {
+        Some(true) if level.order == Order::RealTime && !levels.has_real_time => {
             let message = format!(
-                "{} could not be decided: some lines only say when a transaction ended, so the order in real time is unknown",
+                "{} could not be decided: some lines lack the begin or the end of a transaction, so the order in real time is unknown",
                 named(level)
             );
             let free = Level { order: Order::Free, ..level };
@@ -218,14 +227,27 @@ fn of_promise(levels: &Levels, level: Level) -> RuleFinding {
 
 fn of_nobody(levels: &Levels) -> RuleFinding {
     if levels.holds(Level::STRICT_SERIALIZABLE) == Some(true) {
-        let message = match levels.has_begins {
+        let message = match levels.has_real_time {
             true => "the store is strictly serializable",
-            false => "the store is serializable; whether strictly so is unknown without the begins",
+            false => {
+                "the store is serializable; whether strictly so is unknown without the begins and ends"
+            }
         };
         return RuleFinding::new(RULE, Verdict::Valid, message);
     }
     if levels.holds(Level::READ_COMMITTED) == Some(false) {
         return broken(levels, Level::READ_COMMITTED);
+    }
+    // Naming a level does not help where none is decided.
+    if let Some(why) = levels.open_because.first()
+        && levels.violations.is_empty()
+        && levels.strongest.is_empty()
+    {
+        return RuleFinding::new(
+            RULE,
+            Verdict::Unknown,
+            format!("no level could be decided: {why}"),
+        );
     }
     let message = "the isolation level that the store promises is unknown: name it with `--level`";
     let broken = levels.violations.iter().flat_map(|violation| {

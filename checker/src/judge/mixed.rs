@@ -8,7 +8,7 @@ use super::timeline::Timeline;
 use super::{Judged, Promised, what_clients_saw};
 use crate::escape::visible;
 use crate::history::History;
-use crate::history::parts::{Part, left_out, parts};
+use crate::history::parts::{PARTS, Part, SEATS, cover, left_out, parts};
 use crate::verdict::Verdict;
 
 const RULE: &str = "workloads";
@@ -24,7 +24,19 @@ pub(super) fn judged(
     promised: Promised,
     timeline: &Timeline,
 ) -> Option<Judged> {
-    let parts = parts(history.header.as_ref()?).filter(|_| judging.model.is_none())?;
+    let header = history.header.as_ref().filter(|header| header.extra.contains_key(PARTS));
+    let header = header.filter(|_| judging.model.is_none())?;
+    let Some(parts) = parts(header).filter(|parts| cover(parts, history)) else {
+        let message = format!(
+            "the header's `{PARTS}` and `{SEATS}` do not name one workload for each client, so its model is unknown"
+        );
+        return Some(Judged {
+            examination: Examination::of_transactions(judging),
+            findings: vec![RuleFinding::new(RULE, Verdict::Unknown, message)],
+            witness: None,
+            levels: None,
+        });
+    };
     let mut all: Vec<(Part, Judged)> = Vec::new();
     for part in parts {
         let own = part.of(history);
@@ -35,8 +47,7 @@ pub(super) fn judged(
     }
     let findings = merged(&mut all);
     // The first of the worst, so that its proof is what is shown.
-    let worst = |judged: &Judged| Verdict::merge(judged.findings.iter().map(|it| it.verdict));
-    let place = (0..all.len()).max_by_key(|place| (worst(&all[*place].1), usize::MAX - place))?;
+    let place = (0..all.len()).max_by_key(|place| (all[*place].1.verdict(), usize::MAX - place))?;
     let (_, main) = all.swap_remove(place);
     Some(Judged { findings, ..main })
 }

@@ -44,10 +44,12 @@ pub use self::vacuity::{OPERATIONS_MIN, is_conclusive};
 use crate::feeds;
 use crate::history::History;
 use crate::linearizability::Witness;
+use crate::linearizability::told::has_lists;
 use crate::model::ModelChoice;
+use crate::sorting::LightSort as _;
 use crate::trace::NodeTraces;
 use crate::trace::raft::RaftRules;
-use crate::transactions::{Level, Levels};
+use crate::transactions::{Isolation, Level, Levels, Order};
 use crate::verdict::Verdict;
 
 /// What was at hand beside the history.
@@ -113,6 +115,8 @@ struct Promised {
     level: Option<Level>,
     /// Whether nobody knows what it held before the first operation.
     may_begin_with_values: bool,
+    /// Whether the file lacks the times that would order its operations in real time.
+    lacks_real_time: bool,
 }
 
 fn judge_promised(
@@ -134,9 +138,30 @@ fn what_clients_saw(
     promised: Promised,
     timeline: &Timeline,
 ) -> Judged {
-    as_one_store(history, judging, promised)
-        .or_else(|| isolation::by_level(history, judging, promised, timeline))
-        .unwrap_or_else(|| by_model(history, judging, promised))
+    let by_level = || isolation::by_level(history, judging, promised, timeline);
+    let at_once = || as_one_store(history, judging, promised);
+    // Of lists the levels name the anomaly, and know that a list may not have begun empty.
+    let judged = match judging.model {
+        Some(ModelChoice::Kv) if has_lists(history) => by_level().map(|judged| {
+            let is_open = judged.levels.as_ref().is_some_and(|levels| !levels.undecided.is_empty());
+            let is_valid = |judged: &Judged| judged.verdict() == Verdict::Valid;
+            is_open.then(at_once).flatten().filter(is_valid).unwrap_or(judged)
+        }),
+        _ => at_once().or_else(by_level),
+    };
+    let judged = judged.unwrap_or_else(|| by_model(history, judging, promised));
+    let is_txn = |operation| history.function(operation) == "txn";
+    if judging.model != Some(ModelChoice::LongFork)
+        || judged.verdict() != Verdict::Unknown
+        || !history.operations.iter().all(is_txn)
+    {
+        return judged;
+    }
+    // What no fork explains may break the level that forbids forks.
+    let level = Some(Level { isolation: Isolation::Prefix, order: Order::Free });
+    let judging = Judging { model: None, ..*judging };
+    let by_level = isolation::by_level(history, &judging, Promised { level, ..promised }, timeline);
+    by_level.filter(|judged| judged.verdict() == Verdict::Invalid).unwrap_or(judged)
 }
 
 /// What the clients saw, with everything else that is known of a history.
@@ -176,7 +201,7 @@ fn with_all_rules(
         }
     }
     // Stable: among equals, the order of the rules above.
-    findings.sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
+    findings.light_sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
     Judgement {
         verdict: Verdict::merge(findings.iter().map(|finding| finding.verdict)),
         interrupted: ending::interrupted(timeline),
@@ -196,6 +221,12 @@ struct Judged {
     levels: Option<Levels>,
 }
 
+impl Judged {
+    fn verdict(&self) -> Verdict {
+        Verdict::merge(self.findings.iter().map(|finding| finding.verdict))
+    }
+}
+
 /// Most operations of a history of which all orders of a whole store are searched first.
 const OPERATIONS_OF_ONE_STORE_MAX: usize = 1_000;
 
@@ -206,6 +237,8 @@ const CONFIGURATIONS_OF_ONE_STORE_MAX: u64 = 20_000;
 /// and its proof are the smallest. Else the judge of levels is asked for the same promise.
 fn as_one_store(history: &History, judging: &Judging<'_>, promised: Promised) -> Option<Judged> {
     let is_asked = judging.model == Some(ModelChoice::Kv)
+        && promised.level.is_none()
+        && !promised.lacks_real_time
         && history.operations.len() <= OPERATIONS_OF_ONE_STORE_MAX;
     let mut quick = *judging;
     let budget = &mut quick.options.budget;

@@ -14,7 +14,7 @@ use super::{Judged, Promised};
 use crate::history::History;
 use crate::history::operation::{Function, Operation};
 use crate::model::ModelChoice;
-use crate::transactions::{Level, Levels, Options, of_operations};
+use crate::transactions::{Level, Levels, Options, Order, of_operations};
 use crate::verdict::Verdict;
 
 /// Judges operations at this level. `None` if they are objects that their own model judges, and
@@ -40,15 +40,22 @@ pub(super) fn by_level(
     // Linearizability is the same for single steps, and registers have a judge of their own.
     let is_strict = level == Level::STRICT_SERIALIZABLE;
     let is_of_registers = |operation: &Operation| !matches!(operation.f, Function::Other(_));
-    if is_strict && history.operations.iter().all(is_of_registers) && clients_pause(history) {
+    let has_times = !given.lacks_real_time;
+    if is_strict
+        && has_times
+        && history.operations.iter().all(is_of_registers)
+        && clients_pause(history)
+    {
         return None;
     }
     let why = match judged(history, judging, given, level, timeline) {
         Ok(judged) => return Some(judged),
-        Err(_) if is_strict => return None,
+        Err(_) if is_strict && has_times => return None,
         Err(why) => why,
     };
-    Some(by_linearizability(history, judging, level).unwrap_or_else(|| {
+    let is_implied = has_times || level.order != Order::RealTime;
+    let judged = is_implied.then(|| by_linearizability(history, judging, level)).flatten();
+    Some(judged.unwrap_or_else(|| {
         unknown(judging, format!("{} could not be judged: {why}", named(level)))
     }))
 }
@@ -69,6 +76,7 @@ fn judged(
     let options = Options::default().with_stop(judging.options.stop);
     let mut levels = Levels::of(&read.transactions, &options).map_err(|why| why.to_string())?;
     levels.promised = Some(level);
+    levels.has_real_time = !given.lacks_real_time;
     match (levels.holds(level), read.open) {
         (Some(true), Some(open)) => return Err(open),
         (None, _) => {

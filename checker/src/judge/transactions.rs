@@ -29,7 +29,7 @@ pub fn judge_transactions(
     level: Option<Level>,
 ) -> (Judgement, History) {
     // A store with names for its registers is strictly serializable.
-    let level = judging.model.map_or(level, |_| Some(Level::STRICT_SERIALIZABLE));
+    let level = level.or(judging.model.map(|_| Level::STRICT_SERIALIZABLE));
     let mut readings = Readings::of(&mut file);
     let flags: Vec<Vec<&'static str>> = readings.flags();
     let flags: Vec<&[&'static str]> = flags.iter().map(|flags| &flags[..]).collect();

@@ -370,12 +370,24 @@ fn without_effect(injection: &Injection) -> Option<String> {
         Some(false) if injection.ceased => {
             Some(format!("{name} took effect, but its probe before the heal saw no effect"))
         }
-        Some(false) => Some(format!("{name} had no effect: its probe saw none")),
+        Some(false) => Some(match injection.bite_probe.as_ref().and_then(failed_command) {
+            Some(said) => format!("{name} had no effect: {said}; mend it in the cluster file"),
+            None => format!("{name} had no effect: its probe saw none"),
+        }),
         None if injection.went_past_asked() => {
             Some(format!("{name} was never probed, so nothing shows that it took effect"))
         }
         None => Some(format!("{name} was started but never applied")),
     }
+}
+
+/// What a command of the user's said that did not do its work, on any of its nodes.
+fn failed_command(probe: &serde_json::Value) -> Option<String> {
+    let of_nodes = probe["proofs"].as_array().into_iter().flatten();
+    let mut answers = std::iter::once(probe).chain(of_nodes).map(|proof| &proof["answered"]);
+    let said = answers.find(|answered| answered["ok"] == false)?["said"].as_str()?;
+    // Requests of Squall's own are answered, too.
+    said.contains(" of `fault.").then(|| crate::escape::visible(said, 300))
 }
 
 /// A stage that must have come before one that is there. Without it nobody knows from when to when

@@ -60,7 +60,7 @@ mod shared;
 #[cfg(test)]
 pub(crate) mod tests;
 mod time;
-mod told;
+pub(crate) mod told;
 mod value_index;
 mod window;
 mod zones;

@@ -22,6 +22,7 @@ use super::meaning::{Facts, Meaning};
 use super::time::{Place, Times};
 use super::window::{Window, around};
 use crate::history::History;
+use crate::sorting::LightSort as _;
 
 /// What became of an order and the failed compare-and-sets that did not fit into it.
 pub(super) enum Repaired {
@@ -189,7 +190,7 @@ impl<'a> Unread<'a> {
         let is_write = |place: &&Place| matches!(facts.meaning_at(**place), Meaning::Wrote(_));
         let writes = unread.iter().filter(is_write).filter_map(|place| place.operation());
         let mut writes: Vec<u32> = writes.map(|place| place as u32).collect();
-        writes.sort_unstable_by_key(|&place| (times.invoked_ns(Place::of(place)), place));
+        writes.light_sort_by_key(|&place| (times.invoked_ns(Place::of(place)), place));
         Unread { times, writes }
     }
 

@@ -11,12 +11,12 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::general::{claims_and_windows, interval, meaning};
 use super::object_proof::ObjectProof;
-use super::told::returns_numbers;
+use super::told::{has_lists, returns_numbers};
 use super::verify as registers;
 use crate::history::History;
 use crate::history::operation::{KeyId, Operation};
 use crate::model::{
-    Call, CasRegister, Counter, KvInPlace, Model, ModelChoice, Mutex, Queue, Register,
+    Call, CasRegister, Counter, KvInPlace, Lists, Model, ModelChoice, Mutex, Queue, Register,
     ReturningCounter, Set, Touches, Value,
 };
 use crate::verdict::Verdict;
@@ -54,11 +54,13 @@ pub fn replay(
     match choice {
         ModelChoice::Register => Replay::of(history, &Register, choice).all(proofs),
         ModelChoice::CasRegister => Replay::of(history, &CasRegister, choice).all(proofs),
+        ModelChoice::Kv if has_lists(history) => Replay::of(history, &Lists, choice).all(proofs),
         ModelChoice::Kv => Replay::of(history, &KvInPlace, choice).all(proofs),
         ModelChoice::Counter if returns_numbers(history) => {
             // The new values or the old ones, the same throughout.
-            let replay =
-                |after| Replay::of(history, &ReturningCounter { after }, choice).all(proofs);
+            let replay = |after| {
+                Replay::of(history, &ReturningCounter::of(history, after), choice).all(proofs)
+            };
             replay(true).or_else(|_| replay(false))
         }
         ModelChoice::Counter | ModelChoice::PlainCounter => {

@@ -16,9 +16,7 @@ pub(super) fn check(
 ) -> Option<Vec<ModelResult>> {
     match choice {
         ModelChoice::Counter if returns_numbers(history) => Some(returning(history, options)),
-        ModelChoice::Kv if history.functions.find("txn").is_some() && any(history, appends) => {
-            Some(check_model_of(history, &Lists, options))
-        }
+        ModelChoice::Kv if has_lists(history) => Some(check_model_of(history, &Lists, options)),
         _ => None,
     }
 }
@@ -26,6 +24,11 @@ pub(super) fn check(
 fn any(history: &History, says: fn(&Call<'_>) -> bool) -> bool {
     let other = |operation: &&Operation| matches!(operation.f, Function::Other(_));
     history.operations.iter().filter(other).any(|operation| says(&Call::of(history, operation)))
+}
+
+/// Whether a transaction appends to a list.
+pub(crate) fn has_lists(history: &History) -> bool {
+    history.functions.find("txn").is_some() && any(history, appends)
 }
 
 /// Whether an addition to a counter returned a number that is not just its argument again.
@@ -36,7 +39,7 @@ pub(super) fn returns_numbers(history: &History) -> bool {
 /// The numbers are those after the additions or those before them, one of them throughout. Only
 /// what fits neither is wrong.
 fn returning(history: &History, options: &Options<'_>) -> Vec<ModelResult> {
-    let check = |after| check_model_of(history, &ReturningCounter { after }, options);
+    let check = |after| check_model_of(history, &ReturningCounter::of(history, after), options);
     let worst =
         |results: &[ModelResult]| results.iter().map(|result| result.answer.verdict()).max();
     let after = check(true);

@@ -24,6 +24,7 @@ use super::meaning::Meaning;
 use super::time::{Place, Times};
 use crate::history::History;
 use crate::history::values::ValueId;
+use crate::sorting::LightSort as _;
 
 /// Operations that no order explains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -181,7 +182,7 @@ impl Shrink<'_> {
         };
         let mut anchors: Vec<Place> =
             self.places.iter().map(|&place| Place::of(place)).filter(known).collect();
-        anchors.sort_unstable_by_key(|&place| (times.returned_ns(place), place));
+        anchors.light_sort_by_key(|&place| (times.returned_ns(place), place));
         let distances = std::iter::successors(Some(1_usize), |distance| distance.checked_mul(2));
         for distance in distances.take_while(|distance| *distance <= anchors.len()) {
             let anchor = anchors[anchors.len() - distance];

@@ -19,6 +19,7 @@ use super::{KeyResult, Place, window};
 use crate::escape::visible;
 use crate::history::History;
 use crate::history::operation::{Function, Operation, Outcome};
+use crate::sorting::LightSort as _;
 
 /// A small sub-history that still breaks the rule, in words.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -149,7 +150,7 @@ impl Witness {
                 ..WitnessOperation::of(history, &history.operations[place])
             })
             .collect();
-        operations.sort_by_key(|operation| (operation.invoked_ns, operation.invoke_line));
+        operations.light_sort_by_key(|operation| (operation.invoked_ns, operation.invoke_line));
         show(history, &mut operations, digits);
         Some(Witness {
             key: result.key.and_then(|key| history.keys.get(key.index())).map(str::to_owned),

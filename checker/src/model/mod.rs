@@ -83,7 +83,7 @@ pub(crate) use self::lists::{Lists, appends};
 pub use self::mutex::{Mutex, MutexOp};
 pub use self::queue::{Queue, QueueOp};
 pub use self::register::{CasRegister, Register, RegisterOp};
-pub(crate) use self::returning::{ReturningCounter, returns_a_number};
+pub(crate) use self::returning::{Echoes, ReturningCounter, returns_a_number};
 pub use self::set::{Set, SetOp};
 pub use self::value::Value;
 

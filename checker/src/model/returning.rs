@@ -1,13 +1,59 @@
 //! A counter whose additions return a number.
 
 use super::{Call, Counter, CounterOp, Foreign, Model};
+use crate::history::History;
+use crate::history::mark::Header;
+use crate::history::operation::Operation;
 
 /// [`Counter`], where an addition returns the value that it left (`after`) or the value that it
 /// found. Which of them the store returns, a file does not say: it is the same throughout, so both
 /// are tried.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReturningCounter {
-    pub(crate) after: bool,
+    after: bool,
+    echoes: Echoes,
+}
+
+impl ReturningCounter {
+    pub(crate) fn of(history: &History, after: bool) -> ReturningCounter {
+        ReturningCounter { after, echoes: Echoes::among(history, history.operations.iter()) }
+    }
+}
+
+/// The functions that add to a counter.
+const ADDITIONS: [&str; 5] = ["add", "inc", "dec", "increment", "decrement"];
+
+/// Which answers only repeat their argument, as many recorders do. If one answer of a function is
+/// another number, all of its answers are numbers of the store's. Squall's own recorder repeats the
+/// argument wherever a client names no number.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Echoes {
+    tells: [bool; ADDITIONS.len()],
+}
+
+impl Echoes {
+    /// By these operations of a history.
+    pub(crate) fn among<'h>(
+        history: &'h History,
+        operations: impl Iterator<Item = &'h Operation> + Clone,
+    ) -> Echoes {
+        let is_of_run = history.header.as_ref().is_some_and(Header::is_of_run);
+        let tells = ADDITIONS.map(|f| {
+            let is_told = |operation: &Operation| {
+                operation.observed() != Some(operation.argument)
+                    && history.function(operation) == f
+                    && returns_a_number(&Call::of(history, operation))
+            };
+            !is_of_run && history.functions.find(f).is_some() && operations.clone().any(is_told)
+        });
+        Echoes { tells }
+    }
+
+    /// The number that an addition returned.
+    pub(crate) fn number(self, call: &Call<'_>) -> Option<i64> {
+        let tells = self.tells[ADDITIONS.iter().position(|f| *f == call.f)?];
+        call.seen.as_ref().filter(|seen| tells || **seen != call.argument)?.integer()
+    }
 }
 
 /// An operation on a [`ReturningCounter`].
@@ -19,7 +65,7 @@ pub(crate) struct ReturningOp {
 
 /// Whether a completed addition returned a number that is not just its argument again.
 pub(crate) fn returns_a_number(call: &Call<'_>) -> bool {
-    matches!(call.f, "add" | "inc" | "dec" | "increment" | "decrement")
+    ADDITIONS.contains(&call.f)
         && call.seen.as_ref().is_some_and(|seen| seen.integer().is_some() && *seen != call.argument)
 }
 
@@ -32,10 +78,7 @@ impl Model for ReturningCounter {
     }
 
     fn read(&self, call: &Call<'_>) -> Result<Option<ReturningOp>, Foreign> {
-        // What repeats the argument may be a recorder's echo.
-        let returned =
-            call.seen.as_ref().filter(|seen| call.f != "read" && **seen != call.argument);
-        let returned = returned.and_then(super::Value::integer);
+        let returned = self.echoes.number(call);
         Ok(Counter.read(call)?.map(|does| ReturningOp { does, returned }))
     }
 

@@ -16,6 +16,7 @@
 //! No time says when it would have appeared, so such writes are counted apart.
 
 use super::registers::{ALWAYS, NEVER, Register, Registers, Value};
+use crate::sorting::LightSort as _;
 
 /// The conflicts of a history: one for each value that cannot stand after an older one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -43,7 +44,7 @@ pub fn gaps(registers: &Registers<'_>) -> Gaps {
 /// The values that certainly happened, by the time when they were known.
 pub(super) fn by_time_known(register: &Register) -> Vec<Value> {
     let mut values: Vec<Value> = register.values.iter().copied().filter(Value::happened).collect();
-    values.sort_by_key(|value| (value.known_ns, value.begun_ns));
+    values.light_sort_by_key(|value| (value.known_ns, value.begun_ns));
     values
 }
 

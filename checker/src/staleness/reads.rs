@@ -5,6 +5,7 @@
 //! write is not stale by that alone: with several writers the value that it saw may well be newer.
 
 use super::registers::{ALWAYS, NEVER, Read, Register, Registers, Value};
+use crate::sorting::LightSort as _;
 
 /// Stale reads of a history, and what they missed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -61,7 +62,7 @@ pub fn stale_reads(registers: &Registers<'_>) -> StaleReads {
     let mut visibility = EDGES_NS.map(|from_ns| Visibility { from_ns, reads: 0, stale: 0 });
     for register in &registers.keys {
         let mut reads: Vec<&Read> = register.reads.iter().filter(|read| read.is_plain).collect();
-        reads.sort_by_key(|read| read.invoked_ns);
+        reads.light_sort_by_key(|read| read.invoked_ns);
         all += reads.len() as u64;
         let acknowledged = acknowledged(register);
         let stale = stale(register, &reads, &acknowledged, &mut visibility);
@@ -135,7 +136,7 @@ fn acknowledged(register: &Register) -> Vec<Value> {
     // The initial value was not written by anybody.
     let writes = register.values.iter().skip(1).filter(|it| it.acknowledged_ns != NEVER);
     let mut writes: Vec<Value> = writes.copied().collect();
-    writes.sort_by_key(|write| write.acknowledged_ns);
+    writes.light_sort_by_key(|write| write.acknowledged_ns);
     writes
 }
 

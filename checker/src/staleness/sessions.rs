@@ -22,6 +22,7 @@ use serde_json::Value as Json;
 use super::registers::{NEVER, Read, Register, Registers, Value};
 use crate::history::History;
 use crate::history::operation::Function;
+use crate::sorting::LightSort as _;
 
 /// Reads that broke a guarantee.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -57,7 +58,7 @@ pub fn session_breaches(
         let writers: Vec<Option<u64>> =
             register.values.iter().map(|value| value.write.operation().map(&client)).collect();
         let mut steps = steps(registers.history, register, &client, &writers);
-        steps.sort_by_key(|step| (step.client, step.time_ns, step.is_learned));
+        steps.light_sort_by_key(|step| (step.client, step.time_ns, step.is_learned));
         // Who read what first is needed only once somebody saw values in the wrong order.
         let readers = OnceCell::new();
         for session in steps.chunk_by(|one, other| one.client == other.client) {

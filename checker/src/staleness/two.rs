@@ -19,6 +19,7 @@
 //! one costs no more than the right one times the number of choices, which are concurrent writes.
 
 use super::registers::{ALWAYS, Value};
+use crate::sorting::LightSort as _;
 
 /// A value as the search sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +72,7 @@ impl<'a> Rest<'a> {
     fn of(blocks: &'a [Block]) -> Rest<'a> {
         let latest_first = |time: fn(&Block) -> i64| {
             let mut order: Vec<usize> = (0..blocks.len()).collect();
-            order.sort_by_key(|&place| std::cmp::Reverse(time(&blocks[place])));
+            order.light_sort_by_key(|&place| std::cmp::Reverse(time(&blocks[place])));
             Linked::of(&order)
         };
         Rest {

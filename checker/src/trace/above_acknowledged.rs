@@ -18,6 +18,7 @@ use rustc_hash::FxHashMap;
 use super::breaches::Breaches;
 use super::event::{Function, Name, Outcome, Settings, Version, What};
 use super::scene::{Scene, Sight};
+use crate::sorting::LightSort as _;
 
 /// The largest version that was acknowledged by a moment.
 type Newest<'a> = (u64, &'a Version, Sight<'a>);
@@ -66,7 +67,7 @@ fn acknowledged<'a>(scene: &Scene<'a>) -> BTreeMap<&'a Name, Vec<Newest<'a>>> {
         }
     }
     for puts in puts.values_mut() {
-        puts.sort_by_key(|(time_ns, ..)| *time_ns);
+        puts.light_sort_by_key(|(time_ns, ..)| *time_ns);
         for place in 1..puts.len() {
             let (_, before, at) = puts[place - 1];
             if puts[place].1 < before {

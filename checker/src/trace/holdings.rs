@@ -11,6 +11,7 @@ use rustc_hash::FxHashMap;
 
 use super::NodeTraces;
 use super::event::{Version, What};
+use crate::sorting::LightSort as _;
 
 /// Nodes do not believe stamps above this (node/src/lamport.rs), so past it stamps say nothing
 /// about causes. Only a client that lies brings a cluster there.
@@ -97,7 +98,7 @@ impl<'a> Holdings<'a> {
 
 /// By version, each once, with the smallest stamp from there on.
 fn sort(held: &mut Vec<Held<'_>>) {
-    held.sort_by(|a, b| a.version.cmp(b.version).then(a.stamp.cmp(&b.stamp)));
+    held.light_sort_by(|a, b| a.version.cmp(b.version).then(a.stamp.cmp(&b.stamp)));
     held.dedup_by(|later, first| later.version == first.version);
     let mut newest_first = u64::MAX;
     for held in held.iter_mut().rev() {

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use super::breaches::Breaches;
 use super::event::{Done, Function, Name, Outcome, What};
 use super::scene::{Scene, Sight};
+use crate::sorting::LightSort as _;
 
 pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
     let mut breaches = Breaches::default();
@@ -48,7 +49,7 @@ fn acknowledged<'a>(scene: &Scene<'a>) -> BTreeMap<&'a Name, Vec<(Sight<'a>, &'a
         }
     }
     for puts in puts.values_mut() {
-        puts.sort_by_key(|(sight, _)| sight.event.lamport);
+        puts.light_sort_by_key(|(sight, _)| sight.event.lamport);
     }
     puts
 }

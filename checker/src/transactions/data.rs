@@ -104,13 +104,6 @@ pub struct Transaction {
     pub(super) steps: [u32; 2],
 }
 
-impl Transaction {
-    /// Whether its one line only says when it ended, so that it may have begun at any time.
-    pub(super) fn lacks_begin(&self) -> bool {
-        self.lines[0] != 0 && self.lines[0] == self.lines[1] && self.invoked_ns == 0
-    }
-}
-
 /// What was seen of a read.
 #[derive(Debug, Clone, Copy)]
 pub enum Seen<'a> {
@@ -189,13 +182,19 @@ impl Transactions {
         self.script.as_ref().is_some_and(|script| script.has_additions())
     }
 
-    /// The same with the numbers that increments return as their results, or as their steps, where
-    /// they may be both.
-    pub(crate) fn with_additions_as(mut self, results: bool) -> Transactions {
-        if let Some(script) = self.script.as_ref().and_then(|script| script.read_as(results)) {
-            self.script = Some(script.into());
-        }
+    /// The same with the numbers that increments return as their results where they may also be
+    /// their steps, or without any result.
+    pub fn with_additions_as(mut self, results: bool) -> Transactions {
+        let Some(script) = &self.script else { return self };
+        let script = if results { script.read_as(true) } else { Some(script.without_results()) };
+        self.script = script.map(Arc::new).or(self.script);
         self
+    }
+
+    /// The same where increments returned the numbers that they found; `None` if none returned one.
+    pub(super) fn with_found_numbers(&self) -> Option<Transactions> {
+        let script = self.script.as_ref()?.with_found_numbers()?;
+        Some(Transactions { script: Some(script.into()), ..self.clone() })
     }
 
     /// Whether the transaction at this place has read something.
@@ -273,6 +272,8 @@ pub struct Builder {
     made: Transactions,
     /// Where the parts of the next transaction begin.
     begun: usize,
+    /// The client of each process that is not one of its own.
+    clients: FxHashMap<u64, u64>,
 }
 
 impl Builder {
@@ -280,14 +281,17 @@ impl Builder {
     /// given.
     pub fn new(clock_error_ns: u64) -> Builder {
         let made = Transactions { clock_error_ns, ..Transactions::default() };
-        Builder { made, begun: 0 }
+        Builder { made, ..Builder::default() }
     }
 
     /// Nothing yet, of the same store: its clock, and what it held before.
     pub(super) fn like(all: &Transactions) -> Builder {
         let (begins_empty, initial) = (all.begins_empty, all.initial.clone());
         let made = Transactions { begins_empty, initial, ..Transactions::default() };
-        Builder { made: Transactions { clock_error_ns: all.clock_error_ns, ..made }, begun: 0 }
+        Builder {
+            made: Transactions { clock_error_ns: all.clock_error_ns, ..made },
+            ..Builder::default()
+        }
     }
 
     /// The same, with the same numbers for keys and values.
@@ -322,6 +326,11 @@ impl Builder {
     /// Says what registers hold before any write, as it stands in the file.
     pub(super) fn begins_with(&mut self, initial: &str) {
         self.made.initial = Some(initial.into());
+    }
+
+    /// Says that one client is behind these two processes.
+    pub(super) fn same_client(&mut self, process: u64, first: u64) {
+        self.clients.insert(process, first);
     }
 
     /// Says that registers and lists were empty before the first transaction. Otherwise a value
@@ -439,7 +448,7 @@ impl Builder {
         }
         // They may come in the order of their ends. At equal times the first line is first.
         made.transactions.sort_by_key(|one| (one.invoked_ns, one.lines[0]));
-        made.sessions = sessions(&made.transactions);
+        made.sessions = sessions(&made.transactions, &self.clients);
         made.check_kinds()?;
         made.leave_undone_out();
         Ok(self.made)

@@ -1,14 +1,15 @@
 //! Transactions of a history that was read by [`formats`](crate::history::formats).
 
-use rustc_hash::FxHashSet;
+use rustc_hash::{FxHashMap, FxHashSet};
 use serde_json::value::RawValue;
 
 use super::data::{Builder, Ended, Outcome, Refused, Seen, Transactions};
 use super::open;
 use crate::history::History;
-use crate::history::formats::interpret::{Part, steps};
+use crate::history::formats::interpret::{Part, is_answered_otherwise, steps};
 use crate::history::operation::Operation;
 use crate::history::values::ValueId;
+use crate::sorting::LightSort as _;
 
 /// The transactions of a history; `None` if it has other operations, or none. `begins_empty` says that
 /// the store was empty before them.
@@ -21,7 +22,14 @@ pub fn of_history(history: &History, begins_empty: bool) -> Option<Result<Transa
     let mut written: FxHashSet<String> = FxHashSet::default();
     let mut is_usual = true;
     for operation in &history.operations {
-        for [what, key, _] in steps(&history.value(said(operation)))? {
+        let text = history.value(said(operation));
+        let done = steps(&text)?;
+        if said(operation) != operation.argument {
+            let asked = history.value(operation.argument);
+            let mut both = steps(&asked).unwrap_or_default().into_iter().zip(&done);
+            is_usual &= !both.any(|(asked, answered)| is_answered_otherwise(asked, *answered));
+        }
+        for [what, key, _] in done {
             match Part::of(what) {
                 Some(Part::Write) => drop(written.insert(key.to_owned())),
                 Some(Part::Read | Part::Append) => {}
@@ -29,13 +37,7 @@ pub fn of_history(history: &History, begins_empty: bool) -> Option<Result<Transa
             }
         }
     }
-    let mut builder = Builder::new(history.clock_error_ns());
-    if begins_empty {
-        builder.begins_empty();
-    }
-    if let Some(initial) = &history.initial {
-        builder.begins_with(initial);
-    }
+    let mut builder = builder_for(history, begins_empty);
     if !is_usual {
         return open::of_history(history, builder, &written);
     }
@@ -71,6 +73,24 @@ pub fn of_history(history: &History, begins_empty: bool) -> Option<Result<Transa
     Some(builder.finish())
 }
 
+/// Nothing yet, of the store and the clients of a history.
+pub(super) fn builder_for(history: &History, begins_empty: bool) -> Builder {
+    let mut builder = Builder::new(history.clock_error_ns());
+    if begins_empty {
+        builder.begins_empty();
+    }
+    if let Some(initial) = &history.initial {
+        builder.begins_with(initial);
+    }
+    // A client that does several things at once is several processes of one name.
+    let mut first: FxHashMap<&str, u64> = FxHashMap::default();
+    for (&process, name) in &history.process_names {
+        let own = name.parse().ok().filter(|own| !history.process_names.contains_key(own));
+        builder.same_client(process, *first.entry(name).or_insert(own.unwrap_or(process)));
+    }
+    builder
+}
+
 /// The value that says what a transaction did. One that succeeded says all of it, and may have been
 /// asked for in other words.
 fn said(operation: &Operation) -> ValueId {
@@ -82,7 +102,7 @@ fn said(operation: &Operation) -> ValueId {
 /// that is read line by line gives them so, and the numbers of keys and lists depend on the order.
 fn as_they_ended(history: &History) -> impl Iterator<Item = &Operation> {
     let mut ended: Vec<&Operation> = history.operations.iter().collect();
-    ended.sort_by_key(|one| (one.complete_line().unwrap_or(u64::MAX), one.invoke_line()));
+    ended.light_sort_by_key(|one| (one.complete_line().unwrap_or(u64::MAX), one.invoke_line()));
     ended.into_iter()
 }
 

@@ -9,8 +9,9 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use serde_json::value::RawValue;
 
 use super::data::{Builder, Ended, Outcome, Refused, Seen, Transactions};
-use super::from_history::{ended, of_history};
+use super::from_history::{builder_for, ended, of_history};
 use crate::history::History;
+use crate::history::formats::interpret::Part;
 use crate::history::operation::{Function, Operation};
 use crate::history::values::ValueId;
 
@@ -71,13 +72,7 @@ pub fn of_operations(
     begins_empty: bool,
 ) -> Result<FromOperations, NotTransactions> {
     let reading = Reading::of(history)?;
-    let mut builder = Builder::new(history.clock_error_ns());
-    if begins_empty {
-        builder.begins_empty();
-    }
-    if let Some(initial) = &history.initial {
-        builder.begins_with(initial);
-    }
+    let mut builder = builder_for(history, begins_empty);
     let (mut open, mut n_silent) = (None, 0);
     for operation in &history.operations {
         let mut take = |steps: &[Step<'_>], outcome: Outcome| {
@@ -275,12 +270,11 @@ fn items(text: &str) -> Option<Vec<&RawValue>> {
 fn of_txn(text: &str) -> Option<Vec<Step<'static>>> {
     let parts: Vec<[&RawValue; 3]> = serde_json::from_str(text).ok()?;
     let step = |[f, key, value]: [&RawValue; 3]| {
-        let f = f.get().trim_matches('"');
-        let does = match f.strip_prefix(':').unwrap_or(f) {
-            "r" | "read" => Does::Read,
-            "w" | "write" => Does::Write,
-            "append" => Does::Append,
-            _ => return None,
+        let does = match Part::of(f.get())? {
+            Part::Read => Does::Read,
+            Part::Write => Does::Write,
+            Part::Append => Does::Append,
+            Part::Delete | Part::Add => return None,
         };
         // Plain operations have names of keys, transactions have JSON.
         let key = serde_json::from_str(key.get()).unwrap_or_else(|_| key.get().to_owned());

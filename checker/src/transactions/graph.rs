@@ -1,5 +1,7 @@
 //! Who must come before whom, as a graph, and whether it has a circle.
 
+use crate::sorting::LightSort as _;
+
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
@@ -161,7 +163,7 @@ impl Graph {
             }
         }
         groups.iter_mut().for_each(|group| group.sort_unstable());
-        groups.sort_by_key(|group| (group.len(), group[0]));
+        groups.light_sort_by_key(|group| (group.len(), group[0]));
         groups
     }
 }

@@ -38,6 +38,7 @@ mod effort;
 mod elements;
 mod facts;
 mod fault;
+mod forced;
 mod from_history;
 mod from_operations;
 mod graph;
@@ -69,7 +70,6 @@ mod writers;
 use rustc_hash::FxHashMap;
 
 use self::data::Outcome;
-use self::data::Transaction;
 pub(crate) use self::data::Transactions;
 use self::facts::Facts;
 pub use self::from_history::of_history;
@@ -83,6 +83,7 @@ pub(crate) use self::readings::{OtherSpelling, Times};
 pub(crate) use self::scan::{Aside, Scan};
 pub use self::scan::{Scanned, scan, scan_lines};
 pub use self::words::{Shown, Violation};
+use crate::sorting::LightSort as _;
 
 /// Keys that are named where their order leaves a level open.
 const OPEN_KEYS_SHOWN: usize = 5;
@@ -184,8 +185,8 @@ pub struct Levels {
     happened: Vec<bool>,
     /// Whether a read may have several sources, so that only some orders can be replayed.
     has_open_reads: bool,
-    /// Whether the file says of each transaction when it began.
-    pub(crate) has_begins: bool,
+    /// Whether the file says of each transaction when it began and ended.
+    pub(crate) has_real_time: bool,
 }
 
 impl Levels {
@@ -199,6 +200,11 @@ impl Levels {
 
     pub(crate) fn all_of(all: &Transactions, options: &Options<'_>) -> Levels {
         let mut levels = Levels::judged(all, options);
+        if levels.holds(Level::STRICT_SERIALIZABLE) != Some(true)
+            && let Some(found) = all.with_found_numbers()
+        {
+            levels = levels.or(Levels::judged(&found, options));
+        }
         if !levels.undecided.is_empty() && options.stop.is_some_and(|stop| stop()) {
             levels.open_because.insert(0, STOPPED.to_owned());
         }
@@ -312,6 +318,32 @@ impl Levels {
         }
     }
 
+    /// The levels of a history whose increments return the new numbers throughout, or the old ones.
+    fn or(self, other: Levels) -> Levels {
+        let n_holding = |levels: &Levels| {
+            Level::all().filter(|level| levels.holds(*level) == Some(true)).count()
+        };
+        let (better, worse) =
+            if n_holding(&other) > n_holding(&self) { (other, self) } else { (self, other) };
+        let answers = Answers::of_any(&[better.answers.clone(), worse.answers]);
+        let broken: Vec<Level> = answers.weakest_broken().iter().map(|(level, _)| *level).collect();
+        let mut violations = Vec::new();
+        for level in broken {
+            let Some(violation) = better.violation_of(level) else { continue };
+            let mut violation = Violation { level, ..violation.clone() };
+            // A proof refutes both readings.
+            let others = worse.violations.iter().find(|violation| level.implies(violation.level));
+            violation
+                .transactions
+                .extend(others.iter().flat_map(|other| other.transactions.clone()));
+            violation.transactions.light_sort_by_key(|shown| shown.place);
+            violation.transactions.dedup_by_key(|shown| shown.place);
+            violations.push(violation);
+        }
+        let (strongest, undecided) = (answers.strongest(), answers.undecided());
+        Levels { answers, strongest, undecided, violations, ..better }
+    }
+
     /// What holds, without what seems to be broken: there was no time left to try other beginnings.
     fn without_accusations(self) -> Levels {
         let answers = Answers::of_any(&[self.answers, Answers::default()]);
@@ -343,7 +375,7 @@ impl Levels {
             reads_all_keys: false,
             happened,
             has_open_reads: false,
-            has_begins: !all.transactions.iter().any(Transaction::lacks_begin),
+            has_real_time: true,
         }
     }
 
@@ -385,6 +417,16 @@ fn is_stopped(options: &Options<'_>) -> bool {
 /// # Errors
 /// If it proves nothing of these transactions.
 pub fn replay(all: &Transactions, proof: &LevelProof) -> Result<(Level, bool), NotProved> {
+    let as_new = replay_one(all, proof);
+    match (all.with_found_numbers(), proof) {
+        (None, _) => as_new,
+        (Some(found), LevelProof::Holds { .. }) => as_new.or_else(|_| replay_one(&found, proof)),
+        (Some(found), LevelProof::Broken { .. }) => as_new.and_then(|_| replay_one(&found, proof)),
+    }
+}
+
+/// The same for one reading of what increments return.
+fn replay_one(all: &Transactions, proof: &LevelProof) -> Result<(Level, bool), NotProved> {
     let is_usual = all.script.is_none() && !all.writes_null();
     let facts = if is_usual { Facts::of(all).ok() } else { None };
     let may_begin_with_values =

@@ -2,7 +2,7 @@
 //!
 //! A level that holds is proved by an order: the transactions run one after the other, and each
 //! read must see what the level shows there. A broken one is proved by a few transactions of which
-//! [`definition`](super::definition) tries all orders.
+//! [`definition`](super::definition) tries all orders. Of more, [`forced`] derives a cycle.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +10,7 @@ use super::Levels;
 use super::data::{Key, Outcome, Step, Transactions, Value};
 use super::definition;
 use super::facts::Facts;
+use super::forced;
 use super::level::{Isolation, Level, Order};
 use super::open::replay::can_replay;
 use super::part::part;
@@ -101,14 +102,13 @@ pub(super) fn replay(all: &Transactions, proof: &LevelProof) -> Result<(Level, b
             if !is_sorted || transactions.last().is_some_and(|last| *last as usize >= all.len()) {
                 return Err(NotProved("its transactions are not in order".to_owned()));
             }
-            if transactions.len() > definition::MOST {
-                let many = transactions.len();
-                return Err(NotProved(format!(
-                    "{many} transactions have too many orders to try them all"
-                )));
-            }
             let part = part(all, &Writers::of(all), transactions)
                 .map_err(|error| NotProved(error.to_string()))?;
+            if transactions.len() > definition::MOST {
+                let many = transactions.len();
+                let open = || NotProved(format!("no cycle follows from its {many} transactions"));
+                return forced::has_cycle(&part, level).then_some((level, false)).ok_or_else(open);
+            }
             if definition::holds(&part, level) {
                 return Err(NotProved(format!("some order of its transactions keeps {level}")));
             }

@@ -9,6 +9,7 @@ use super::data::{
     Builder, Ended, Key, Outcome, Packed, Refused, Seen, Step, Transaction, Transactions, Value,
 };
 use crate::history::formats::interpret::number_of;
+use crate::sorting::LightSort as _;
 
 /// Reads that tell whether clients return what was written.
 const READS_FEW: usize = 32;
@@ -155,7 +156,7 @@ impl Transactions {
         };
         let mut places: Vec<u32> = (0..self.len() as u32).collect();
         // In the order in which a file gives them.
-        places.sort_by_key(|&place| {
+        places.light_sort_by_key(|&place| {
             let [begin, end] = self.transactions[place as usize].lines;
             (end.wrapping_sub(1), begin)
         });

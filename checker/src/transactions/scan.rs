@@ -7,6 +7,7 @@
 mod aside;
 mod clock;
 mod cursor;
+mod written;
 
 use std::io::{self, BufRead};
 
@@ -15,7 +16,9 @@ use rustc_hash::{FxHashMap, FxHashSet};
 pub(crate) use self::aside::Aside;
 use self::clock::Clock;
 use self::cursor::{Cursor, Word};
+use self::written::Written;
 use super::data::{Builder, Ended, Key, Outcome, Refused, Seen, Transactions, Value};
+use crate::sorting::LightSort as _;
 
 /// The transactions of a file; `None` if it has another shape. `begins_empty` says that the store was
 /// empty before them.
@@ -67,6 +70,8 @@ struct Open {
     line: u32,
     /// Its value as it stands in the file.
     asked: Vec<u8>,
+    /// What it was asked to write, unless it was asked for by a word.
+    written: Option<Written>,
     state: State,
 }
 
@@ -97,6 +102,8 @@ pub(crate) struct Scan {
     empty: FxHashSet<Key>,
     list: Vec<Value>,
     name: String,
+    /// What the transaction that was taken last has written.
+    written: Written,
 }
 
 /// What stands in one line.
@@ -110,9 +117,10 @@ struct Line<'l> {
     f: Option<&'l [u8]>,
     value: Option<&'l [u8]>,
     error: Option<&'l [u8]>,
-    /// Whether the value was taken already, or is known to be a transaction.
+    /// Whether the value was taken already.
     is_taken: bool,
-    is_checked: bool,
+    /// What the value writes, if it is known to be a transaction.
+    checked: Option<Written>,
 }
 
 impl Scan {
@@ -237,9 +245,8 @@ impl Scan {
                     line.is_taken = true;
                 } else if is_txn && line.kind.is_some() && next == b'[' {
                     let begin = cursor.at;
-                    check(cursor)?;
+                    line.checked = Some(check(cursor)?);
                     line.value = Some(&cursor.bytes[begin..cursor.at]);
-                    line.is_checked = true;
                 } else {
                     line.value = Some(cursor.skip()?);
                 }
@@ -280,17 +287,19 @@ impl Scan {
         let time_ns = self.clock.time_ns(line.time, is_edn)?;
         let (process, number) = (line.process?, self.lines);
         if line.kind? == b"invoke" {
-            self.check_asked(line)?;
+            let written = self.check_asked(line)?;
             self.clock.has_ties |= self.clock.ended_ns == Some(time_ns);
             let open = self.open.entry(process).or_insert_with(|| Open {
                 invoked_ns: 0,
                 line: 0,
                 asked: Vec::new(),
+                written: None,
                 state: State::Idle,
             });
             (open.state == State::Idle && line.error.is_none()).then_some(())?;
             open.asked.clear();
             open.asked.extend_from_slice(line.value?);
+            open.written = written;
             (open.invoked_ns, open.line, open.state) = (time_ns, number, State::Open);
             return Some(());
         }
@@ -302,19 +311,21 @@ impl Scan {
         };
         let open = self.open.get_mut(&process).filter(|open| open.state == State::Open)?;
         open.state = state;
-        let (invoked_ns, lines) = (open.invoked_ns, [open.line, number]);
+        let (invoked_ns, lines, asked) = (open.invoked_ns, [open.line, number], open.written);
         if outcome != Outcome::Unknown {
             self.clock.ended_ns = Some(time_ns);
         }
         if outcome != Outcome::Ok {
             let asked = std::mem::take(&mut open.asked);
-            line.value.map_or(Some(()), |_| self.check_asked(line))?;
+            line.value.map_or(Some(None), |_| self.check_asked(line))?;
             self.steps(&mut Cursor::new(&asked, is_edn), false)?;
         } else if !line.is_taken {
             let mut cursor = Cursor::new(line.value?, is_edn);
             self.steps(&mut cursor, true)?;
             cursor.is_at_end().then_some(())?;
         }
+        // The history says what it means if a write is answered with another value.
+        (self.clock.is_queue || asked.is_none_or(|asked| asked == self.written)).then_some(())?;
         if let (Some(aside), Some(error)) = (&mut self.aside, line.error) {
             aside.keep_error(number, error);
         }
@@ -324,21 +335,21 @@ impl Scan {
 
     /// Whether a transaction is asked for, perhaps by a word: `:read`. What that did is known only if it
     /// succeeds.
-    fn check_asked(&self, line: &Line<'_>) -> Option<()> {
-        if line.is_checked {
-            return Some(());
+    fn check_asked(&self, line: &Line<'_>) -> Option<Option<Written>> {
+        if line.checked.is_some() {
+            return Some(line.checked);
         }
         let mut cursor = Cursor::new(line.value?, self.is_edn());
-        if cursor.next()? == b'[' {
-            check(&mut cursor)?;
-        } else {
-            matches!(cursor.word()?, Word::Text(_) | Word::Keyword(_)).then_some(())?;
-        }
-        cursor.is_at_end().then_some(())
+        let written = match cursor.next()? {
+            b'[' => Some(check(&mut cursor)?),
+            _ => matches!(cursor.word()?, Word::Text(_) | Word::Keyword(_)).then_some(None)?,
+        };
+        cursor.is_at_end().then_some(written)
     }
 
     /// The parts of a transaction; without its reads if nobody knows what they saw.
     fn steps(&mut self, cursor: &mut Cursor<'_>, with_reads: bool) -> Option<()> {
+        self.written = Written::default();
         cursor.expect(b'[')?;
         let mut is_first = true;
         while cursor.has_more(is_first, b']')? {
@@ -347,13 +358,14 @@ impl Scan {
             let key = self.key(key(cursor.word()?)?)?;
             cursor.has_more(false, b']')?.then_some(())?;
             match what {
-                b"append" => {
-                    let value = self.value(cursor.word()?)?;
-                    self.builder.append(key, value);
-                }
-                b"w" | b"write" => {
-                    let value = self.value(cursor.word()?)?;
-                    self.builder.write(key, value);
+                b"append" | b"w" | b"write" => {
+                    let word = cursor.word()?;
+                    self.written.add(word);
+                    let value = self.value(word)?;
+                    match what {
+                        b"append" => self.builder.append(key, value),
+                        _ => self.builder.write(key, value),
+                    }
                 }
                 b"r" | b"read" if !with_reads => drop(cursor.skip()?),
                 b"r" | b"read" => self.read(key, cursor)?,
@@ -430,7 +442,7 @@ impl Scan {
         }
         let mut open: Vec<(u64, Open)> =
             self.open.drain().filter(|(_, open)| open.state == State::Open).collect();
-        open.sort_by_key(|(_, open)| open.line);
+        open.light_sort_by_key(|(_, open)| open.line);
         for (process, open) in open {
             self.steps(&mut Cursor::new(&open.asked, self.is_edn()), false)?;
             self.builder.end(Ended {
@@ -451,7 +463,8 @@ impl Scan {
 }
 
 /// Goes past a transaction.
-fn check(cursor: &mut Cursor<'_>) -> Option<()> {
+fn check(cursor: &mut Cursor<'_>) -> Option<Written> {
+    let mut written = Written::default();
     cursor.expect(b'[')?;
     let mut is_first = true;
     while cursor.has_more(is_first, b']')? {
@@ -464,12 +477,14 @@ fn check(cursor: &mut Cursor<'_>) -> Option<()> {
             // What a read will see is not known yet, but some clients write an empty list.
             cursor.at += 1;
             (!cursor.has_more(true, b']')?).then_some(())?;
-        } else {
+        } else if matches!(what, b"r" | b"read") {
             cursor.word()?;
+        } else {
+            written.add(cursor.word()?);
         }
         (!cursor.has_more(false, b']')?).then_some(())?;
     }
-    Some(())
+    Some(written)
 }
 
 /// What a step does; its key stands behind it.

@@ -15,17 +15,19 @@ use super::data::{Outcome, Transaction, Transactions};
 /// For transactions without a neighbour, and for those that never ended.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// The session of each transaction, given in the order in which they began.
-pub(super) fn sessions(transactions: &[Transaction]) -> Vec<u32> {
+/// The session of each transaction, given in the order in which they began. `clients` names
+/// the client of each process that is not one of its own.
+pub(super) fn sessions(transactions: &[Transaction], clients: &FxHashMap<u64, u64>) -> Vec<u32> {
     let mut open: FxHashMap<u64, u32> = FxHashMap::default();
     let mut n_sessions = 0;
     let mut session = |transaction: &Transaction| {
-        let session = *open.entry(transaction.process).or_insert_with(|| {
+        let client = *clients.get(&transaction.process).unwrap_or(&transaction.process);
+        let session = *open.entry(client).or_insert_with(|| {
             n_sessions += 1;
             n_sessions - 1
         });
         if transaction.returned_ns == u64::MAX {
-            open.remove(&transaction.process);
+            open.remove(&client);
         }
         session
     };

@@ -10,6 +10,7 @@ use super::lines::lines;
 use super::sentences::fault_name;
 use super::witness::{Proof, Witness, proof};
 use crate::seconds::{digits_of, with_digits};
+use crate::sorting::LightSort as _;
 
 /// Parts of a transaction that are shown; the others are counted.
 const PARTS_MAX: usize = 8;
@@ -395,7 +396,7 @@ pub(super) fn of_levels(starts: &[Vec<Violation>], levels: &[Level]) -> Vec<Viol
         let first = Violation { level, ..found.next()? };
         let mut transactions = first.transactions.clone();
         transactions.extend(found.flat_map(|violation| violation.transactions));
-        transactions.sort_by_key(|shown| shown.place);
+        transactions.light_sort_by_key(|shown| shown.place);
         transactions.dedup_by_key(|shown| shown.place);
         if transactions.len() == first.transactions.len() {
             return Some(first);

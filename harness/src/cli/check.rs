@@ -42,7 +42,7 @@ pub(super) struct CheckArgs {
 
     /// Replays this proof of the history instead of judging it. Exit code: 0 if it proves every key
     /// valid, 1 if it proves one invalid, 2 if it leaves some undecided
-    #[arg(long, value_name = "PROOF", conflicts_with_all = ["numbers", "picture", "report", "proof", "model", "budget"])]
+    #[arg(long, value_name = "PROOF", conflicts_with_all = ["numbers", "picture", "report", "proof", "budget"])]
     verify: Option<PathBuf>,
 
     #[command(flatten)]
@@ -169,7 +169,7 @@ pub(super) fn judge_and_print(
     let folder = input.folder().filter(|_| !ended_early);
     let link = page::store(&report, history, of_nodes.as_ref(), folder, typed, &wishes.report)?;
     if let Some(path) = &wishes.proof {
-        proof::store(path, &input.history(), history, &report.judgement, &judging.options)?;
+        proof::store(path, &input.history(), history, &report.judgement, &judging)?;
     }
     stdout::print(&report.verdict_text(&witness_at));
     if done != (Done::Check { numbers: false }) {

@@ -12,10 +12,12 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use squall_checker::history::History;
+use squall_checker::history::formats::interpret::with_returned_elements;
 use squall_checker::history::parts::parts;
 use squall_checker::judge::{Judgement, Judging, Traces, judge_with};
-use squall_checker::linearizability::{ObjectProof, Options, Proved, replay};
+use squall_checker::linearizability::{ObjectProof, Proved, replay};
 use squall_checker::model::ModelChoice;
+use squall_checker::transactions::data::Transactions;
 use squall_checker::transactions::{Level, LevelProof, all_of, replay as replay_level};
 
 use crate::codec;
@@ -42,6 +44,9 @@ struct Header {
     model: String,
     /// How many objects follow, one per line.
     n_objects: usize,
+    /// Of isolation levels: the model that says what increments return, if one was named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    increments: Option<String>,
 }
 
 /// What tells one history from another: not a secret, a safeguard against mistaking files.
@@ -85,14 +90,16 @@ pub(super) fn store(
     history_path: &Path,
     history: &History,
     judgement: &Judgement,
-    options: &Options<'_>,
+    judging: &Judging<'_>,
 ) -> Result<()> {
+    let options = &judging.options;
     if let Some(levels) = &judgement.levels {
         let header = Header {
             squall_proof: FORMAT,
             history: HistoryName::of(history_path, history)?,
             model: ISOLATION.to_owned(),
             n_objects: levels.proofs().len(),
+            increments: judging.model.filter(is_counter).map(|model| model.name().to_owned()),
         };
         return write(path, &header, &levels.proofs());
     }
@@ -113,6 +120,8 @@ pub(super) fn store(
             "leave out `--proof`; `squall check` prints the operations that prove a violation",
         ));
     }
+    let returned = as_judged(history, model);
+    let history = returned.as_ref().unwrap_or(history);
     let of_objects =
         |objects: &[_]| ObjectProof::of_all(history, examination.model, objects, options);
     let mut proofs = of_objects(&examination.objects);
@@ -127,8 +136,19 @@ pub(super) fn store(
         history: HistoryName::of(history_path, history)?,
         model: examination.model.name().to_owned(),
         n_objects: proofs.len(),
+        increments: None,
     };
     write(path, &header, &proofs)
+}
+
+fn is_counter(model: &ModelChoice) -> bool {
+    matches!(model, ModelChoice::Counter | ModelChoice::PlainCounter)
+}
+
+/// The history that a model judges, if its elements are what the additions returned.
+fn as_judged(history: &History, model: ModelChoice) -> Option<History> {
+    let may_be = !is_counter(&model) && ModelChoice::declared(history).is_none();
+    may_be.then(|| with_returned_elements(history)).flatten()
 }
 
 fn write(path: &Path, header: &Header, proofs: &[impl Serialize]) -> Result<()> {
@@ -177,8 +197,17 @@ pub(super) fn verify(
         return Err(wrong(path, 1, &what));
     }
     let Some(model) = model else {
-        return verify_levels(path, &history, reading, level, &parsed(path, &lines)?);
+        let begins_empty = history.header.is_some() || reading.names_initial();
+        let all = all_of(&history, begins_empty).ok_or_else(|| {
+            wrong(path, 1, "it is about transactions, and the history has other operations")
+        })?;
+        let all = match header.increments.as_deref().and_then(ModelChoice::named) {
+            Some(model) => all.with_additions_as(model == ModelChoice::Counter),
+            None => all,
+        };
+        return verify_levels(path, &all, level, &parsed(path, &lines)?);
     };
+    let history = as_judged(&history, model).unwrap_or(history);
     let proofs: Vec<ObjectProof> = parsed(path, &lines)?;
     let objects = plural(proofs.len() as u64, "object");
     let (word, code, what) = match replay(&history, model, &proofs) {
@@ -209,18 +238,13 @@ pub(super) fn verify(
 /// Replays the proofs of isolation levels.
 fn verify_levels(
     path: &Path,
-    history: &History,
-    reading: &HistoryArgs,
+    all: &Transactions,
     level: Option<Level>,
     proofs: &[LevelProof],
 ) -> Result<u8> {
-    let begins_empty = history.header.is_some() || reading.names_initial();
-    let all = all_of(history, begins_empty).ok_or_else(|| {
-        wrong(path, 1, "it is about transactions, and the history has other operations")
-    })?;
     let mut proved = Vec::new();
     for (number, proof) in (2..).zip(proofs) {
-        let replayed = replay_level(&all, proof);
+        let replayed = replay_level(all, proof);
         proved.push(replayed.map_err(|error| wrong(path, number, &error.to_string()))?);
     }
     let holds = |wanted: Level| {

@@ -4,6 +4,7 @@
 //! machine. Time is a question that the search asks from time to time, answered here, because the
 //! checker has no clock.
 
+use std::ffi::OsStr;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -22,7 +23,7 @@ use crate::parse::duration::parse_time_ms;
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct JudgeArgs {
     /// Model that the history must obey [default: guessed from the names of its operations]
-    #[arg(long, value_name = "MODEL", value_parser = model_parser())]
+    #[arg(long, value_name = "MODEL", value_parser = ModelParser)]
     pub(crate) model: Option<ModelChoice>,
 
     /// Isolation level that the store promises to transactions, or to plain reads and writes: ser,
@@ -38,12 +39,32 @@ pub(crate) struct JudgeArgs {
     budget: Limits,
 }
 
-fn model_parser() -> impl TypedValueParser<Value = ModelChoice> {
-    let value = |model: &ModelChoice| {
-        PossibleValue::new(model.name()).aliases(model.aliases()).help(model.functions())
-    };
-    PossibleValuesParser::new(ModelChoice::ALL.iter().map(value).collect::<Vec<_>>())
-        .map(|name| ModelChoice::named(&name).expect("clap lets only models pass"))
+/// Takes the names of models, and lists them in the help. A list with their 300 other names would
+/// take a tenth of the time of a small check.
+#[derive(Clone)]
+struct ModelParser;
+
+impl TypedValueParser for ModelParser {
+    type Value = ModelChoice;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        arg: Option<&clap::Arg>,
+        word: &OsStr,
+    ) -> Result<ModelChoice, clap::Error> {
+        if let Some(model) = word.to_str().and_then(ModelChoice::named) {
+            return Ok(model);
+        }
+        let names = PossibleValuesParser::new(self.possible_values().into_iter().flatten());
+        let refuse = names.map(|name| ModelChoice::named(&name).expect("only models are listed"));
+        refuse.parse_ref(command, arg, word)
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        let value = |model: ModelChoice| PossibleValue::new(model.name()).help(model.functions());
+        Some(Box::new(ModelChoice::ALL.into_iter().map(value)))
+    }
 }
 
 impl JudgeArgs {
@@ -56,11 +77,16 @@ impl JudgeArgs {
         }
     }
 
-    /// Refuses a level beside a model that has none. Counters say what increments return.
+    /// Refuses a level beside a model that has none. Counters say what increments return, and the
+    /// level outweighs what registers and lists promise.
     pub(crate) fn refuse_contradiction(&self) -> Result<()> {
         match self.model {
             Some(ModelChoice::Counter | ModelChoice::PlainCounter) | None => Ok(()),
-            Some(_) if self.level.is_none() => Ok(()),
+            Some(model)
+                if self.level.is_none() || model.is_register() || model == ModelChoice::Kv =>
+            {
+                Ok(())
+            }
             Some(model) => Err(usage(
                 format!("`--level` cannot be used with `--model {}`", model.name()),
                 "leave out one of the two",

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read};
+use std::os::unix::fs::FileExt;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -33,9 +34,10 @@ pub(crate) struct Unpacked {
 /// Whether a file is an archive as [`super::pack`] and `squall serve` write it.
 pub(crate) fn is_packed(path: &Path) -> bool {
     let mut block = [0; 512];
-    let file = File::open(path).map(GzDecoder::new);
-    let is_read = file.and_then(|mut file| file.read_exact(&mut block)).is_ok();
-    is_read && &block[257..262] == b"ustar"
+    let Ok(file) = File::open(path) else { return false };
+    // A decoder takes longer to make than a small history takes to read.
+    let is_gzip = file.read_exact_at(&mut block[..2], 0).is_ok() && block[..2] == [0x1f, 0x8b];
+    is_gzip && GzDecoder::new(file).read_exact(&mut block).is_ok() && &block[257..262] == b"ustar"
 }
 
 /// Unpacks a run into a new folder of `out`. One that was unpacked there before is used again.

@@ -28,6 +28,7 @@ use crate::history::operation::{MISMATCH, UNSAID};
 use crate::history::pairing::{ACTORS, Pairing};
 use crate::history::values::{DEPTH_MAX, ValueId, ValueTable};
 use crate::history::{History, Mark};
+use crate::sorting::LightSort as _;
 
 /// The history of these entries.
 ///
@@ -288,7 +289,7 @@ fn put_in_order(steps: &mut [Step]) -> Result<(), ReadError> {
     if !indexed || steps.is_sorted_by(|one, other| one.index < other.index) {
         return Ok(());
     }
-    steps.sort_by_key(|step| step.index);
+    steps.light_sort_by_key(|step| step.index);
     match steps.windows(2).find(|two| two[0].index == two[1].index) {
         Some(two) => Err(error(&two[1], ReadErrorKind::DuplicateIndex { index: two[1].index })),
         None => Ok(()),

@@ -214,6 +214,7 @@ fn understand_as(
     if all {
         interpret::add_turns(&mut interpretations, &options.fields, &open);
     }
+    interpretations.lacks_real_time = open.lacks_begins || open.lacks_ends;
     interpretations.doubted = open.doubted;
     Ok(Understood { interpretations, format, notes })
 }

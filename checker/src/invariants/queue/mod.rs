@@ -28,6 +28,7 @@ use self::flow::{Flow, Move};
 use super::object::{Act, Object};
 use super::{Rule, Ruling};
 use crate::model::Value;
+use crate::sorting::LightSort as _;
 
 const FUNCTIONS: &[&str] = &["enqueue", "dequeue", "drain"];
 
@@ -96,7 +97,7 @@ fn judge(object: &Object<'_>, kind: Kind) -> Ruling {
             missing.len()
         ));
     }
-    missing.sort_unstable_by_key(|enqueue| (enqueue.ended_ns, enqueue.place));
+    missing.light_sort_by_key(|enqueue| (enqueue.ended_ns, enqueue.place));
     Ok(Some(told::lost(object, &flow, &missing)))
 }
 

@@ -6,6 +6,7 @@
 //! one drain takes out came out together, and are not compared.
 
 use super::flow::{Flow, Move};
+use crate::sorting::LightSort as _;
 
 /// How an element went in, and how it came out.
 #[derive(Clone, Copy)]
@@ -23,8 +24,8 @@ pub(super) fn overtaken(flow: &Flow) -> Option<(Way, Way)> {
     });
     let mut by_entry: Vec<Way> = ways.collect();
     let mut by_begin = by_entry.clone();
-    by_entry.sort_unstable_by_key(|way| (way.entry.ended_ns, way.entry.place));
-    by_begin.sort_unstable_by_key(|way| (way.entry.began_ns, way.entry.place));
+    by_entry.light_sort_by_key(|way| (way.entry.ended_ns, way.entry.place));
+    by_begin.light_sort_by_key(|way| (way.entry.began_ns, way.entry.place));
     let mut earlier = by_entry.into_iter().peekable();
     // Of those that had gone in before: the one that came out last.
     let mut last: Option<Way> = None;

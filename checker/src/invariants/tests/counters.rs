@@ -64,11 +64,12 @@ fn numbers_that_no_counter_gives_prove_a_violation() {
             let wrong = if chance.random_ratio(1, 5) { chance.random_range(-1..3) } else { 0 };
             op.seen = (sum + wrong).to_string();
         }
+        let are_echoes = ops.iter().all(|op| op.ended.is_none() || op.seen == op.argument);
         let step = |after: bool| {
             move |sum: &i64, op: &Op| {
                 let new = sum + op.argument.parse::<i64>().ok()?;
                 let told = if after { new } else { *sum };
-                let is_silent = op.ended.is_none() || op.seen == op.argument;
+                let is_silent = op.ended.is_none() || are_echoes;
                 (is_silent || op.seen == told.to_string()).then_some(new)
             }
         };

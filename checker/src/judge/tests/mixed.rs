@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::history::History;
 use crate::judge::{Judgement, Traces, judge};
-use crate::verdict::Verdict::{self, Invalid, Valid};
+use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 
 /// A register on process 0, and beside it a counter on process 1 and a set on process 2. Both have a key
 /// of the same name as the register.
@@ -14,8 +14,15 @@ fn judged(counter: i64, set: &[i64], unpromised: bool) -> Judgement {
         {"workload": "counter", "seats": [[1, 2]], "unpromised": unpromised},
         {"workload": "set", "seats": [[2, 3]]},
     ]);
-    let mut lines =
-        vec![json!({"squall_history": 1, "workload": "mixed", "seats": 3, "parts": parts})];
+    by_header(
+        json!({"squall_history": 1, "workload": "mixed", "seats": 3, "parts": parts}),
+        counter,
+        set,
+    )
+}
+
+fn by_header(header: Value, counter: i64, set: &[i64]) -> Judgement {
+    let mut lines = vec![header];
     let mut time = 0;
     // The second life of each client has another number.
     for (process, f, asked, seen) in [
@@ -60,4 +67,20 @@ fn nothing_breaks_where_nothing_is_promised() {
     check(&counter, Valid, "nothing is promised of it");
     assert!(counter.witness.is_none());
     check(&judged(2, &[], true), Invalid, "set: ");
+}
+
+#[test]
+fn a_header_that_leaves_a_client_without_its_workload_proves_nothing() {
+    let register = json!({"workload": "register", "seats": [[0, 1]]});
+    let twice = json!({"workload": "counter", "seats": [[0, 3]]});
+    for (seats, parts) in [
+        (json!(3), json!([register])),
+        (json!(3), json!([register, twice])),
+        (json!(3), json!([{"workload": "register"}])),
+        (json!("three"), json!([twice])),
+    ] {
+        let header =
+            json!({"squall_history": 1, "workload": "mixed", "seats": seats, "parts": parts});
+        check(&by_header(header, 2, &[5]), Unknown, "do not name one workload for each client");
+    }
 }

@@ -1,5 +1,6 @@
 //! Every rule both ways, and every combination of verdicts, on small histories made for it.
 
+mod answers;
 mod guesses;
 mod logs;
 mod meaning;
@@ -11,6 +12,7 @@ mod reading;
 mod rules;
 mod story;
 mod strangers;
+mod times;
 mod traces;
 mod vacuity;
 mod wrapped;

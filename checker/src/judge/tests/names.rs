@@ -79,11 +79,11 @@ fn a_begin_alone_proves_no_order() {
         )
     };
     let late = [row(5, 0, "write", "1"), row(10, 1, "read", "null"), row(30, 1, "read", "1")];
-    assert_eq!(verdict(&late.concat(), ""), Valid);
-    assert_eq!(verdict(&late.concat(), "begin=start"), Valid);
+    assert_eq!(verdict(&late.concat(), "ignore=latency"), Valid);
+    assert_eq!(verdict(&late.concat(), "begin=start,ignore=latency"), Valid);
     // Whoever does one thing at a time had ended the first write.
     let lost = [row(5, 0, "write", "1"), row(10, 0, "write", "2"), row(20, 0, "read", "1")];
-    asks(&lost.concat(), &[("begin=start", Invalid)]);
+    asks(&lost.concat().replace("\"latency\":9,", ""), &[("begin=start", Invalid)]);
 }
 
 #[test]

@@ -19,6 +19,7 @@ use crate::history::History;
 use crate::model::{
     Call, Counter, CounterOp, Model, Mutex, MutexOp, Queue, QueueOp, Set, SetOp, Value,
 };
+use crate::sorting::LightSort as _;
 
 /// Why an object is not linearizable. Operations are places in [`History::operations`], values JSON
 /// text.
@@ -250,7 +251,7 @@ fn of_queue(items: &[Seen<QueueOp>]) -> Vec<Claim> {
             claims.extend((same.len() > 1).then_some(Claim::DequeuedTooOften { dequeues }));
         }
     }
-    claims.sort_by_key(
+    claims.light_sort_by_key(
         |claim| matches!(claim, Claim::DequeuedTooOften { dequeues } if dequeues.len() > 1),
     );
     for first in enqueues() {
@@ -384,7 +385,7 @@ fn starts(items: &[Seen<MutexOp>], stuck: usize) -> Vec<Option<usize>> {
         .iter()
         .filter(|item| item.op == last.op && item.returned_ns <= last.returned_ns)
         .collect();
-    done.sort_by_key(|item| std::cmp::Reverse((item.invoked_ns, item.place)));
+    done.light_sort_by_key(|item| std::cmp::Reverse((item.invoked_ns, item.place)));
     let mut others: Vec<i64> = items
         .iter()
         .filter(|item| item.op != last.op && item.invoked_ns <= last.returned_ns)

@@ -1,5 +1,5 @@
-//! Counters that only grow: every read lies between what was certainly added before it and what may
-//! have been added by then.
+//! Counters: every read lies between what was certainly added before it and what may have been added
+//! or taken away by then.
 //!
 //! It only refutes. Within the bounds some sums may be out of reach (with one pending addition of 5
 //! nobody reads 3; Jepsen's `counter` checker, which stops here, accepts that), so the search has
@@ -15,7 +15,6 @@ pub(super) fn decide(problem: &Problem<CounterOp>) -> Fast {
     let mut reads = Vec::new();
     for (number, item) in (0..).zip(&problem.items) {
         match *problem.op(number) {
-            CounterOp::Add(amount) if amount < 0 => return Fast::Open,
             CounterOp::Add(amount) => {
                 begun.push((item.invoked_ns, amount.into()));
                 if item.is_required() {
@@ -29,7 +28,8 @@ pub(super) fn decide(problem: &Problem<CounterOp>) -> Fast {
     let (begun, done) = (Sums::of(begun), Sums::of(done));
     for (read, seen) in reads {
         let item = problem.items[read as usize];
-        if seen >= done.before(item.invoked_ns) && seen <= begun.until(item.returned_ns) {
+        let (done, begun) = (done.before(item.invoked_ns), begun.until(item.returned_ns));
+        if (done.added + begun.taken..=begun.added + done.taken).contains(&seen) {
             continue;
         }
         let concerned = |number: &u32| {
@@ -46,29 +46,36 @@ pub(super) fn decide(problem: &Problem<CounterOp>) -> Fast {
     Fast::Open
 }
 
+/// What was added, and what was taken away as a negative number.
+#[derive(Clone, Copy, Default)]
+struct Sum {
+    added: i128,
+    taken: i128,
+}
+
 /// Running sums over time.
-struct Sums(Vec<(i64, i128)>);
+struct Sums(Vec<(i64, Sum)>);
 
 impl Sums {
     fn of(mut amounts: Vec<(i64, i128)>) -> Sums {
         amounts.sort_unstable();
-        let mut sum = 0;
-        for (_, amount) in &mut amounts {
-            sum += *amount;
-            *amount = sum;
-        }
-        Sums(amounts)
+        let mut sum = Sum::default();
+        let running = amounts.into_iter().map(|(at_ns, amount)| {
+            sum = Sum { added: sum.added + amount.max(0), taken: sum.taken + amount.min(0) };
+            (at_ns, sum)
+        });
+        Sums(running.collect())
     }
 
-    fn first(&self, count: usize) -> i128 {
-        count.checked_sub(1).map_or(0, |last| self.0[last].1)
+    fn first(&self, count: usize) -> Sum {
+        count.checked_sub(1).map_or_else(Sum::default, |last| self.0[last].1)
     }
 
-    fn before(&self, time_ns: i64) -> i128 {
+    fn before(&self, time_ns: i64) -> Sum {
         self.first(self.0.partition_point(|&(at_ns, _)| at_ns < time_ns))
     }
 
-    fn until(&self, time_ns: i64) -> i128 {
+    fn until(&self, time_ns: i64) -> Sum {
         self.first(self.0.partition_point(|&(at_ns, _)| at_ns <= time_ns))
     }
 }

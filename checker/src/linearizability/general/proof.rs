@@ -100,7 +100,8 @@ fn of_both_readings(history: &History, result: &ModelResult, refusal: &Refusal) 
         return both;
     }
     for after in [true, false] {
-        let all = check_model_of(history, &ReturningCounter { after }, &Options::default());
+        let all =
+            check_model_of(history, &ReturningCounter::of(history, after), &Options::default());
         let own = all.into_iter().find(|other| other.key == result.key);
         if let Some(ModelResult { answer: Answer::Invalid(refusal), .. }) = own {
             both.certain_ns = both.certain_ns.max(refusal.certain_ns);
@@ -164,7 +165,7 @@ pub(in crate::linearizability) fn claims_and_windows<M: Model>(
             return Ok(None);
         }
         [true, false].into_iter().try_for_each(|after| {
-            let model = ReturningCounter { after };
+            let model = ReturningCounter::of(history, after);
             verify::invalid(history, &model, &places, &refusal, WINDOW_MAX)
         })
     } else {

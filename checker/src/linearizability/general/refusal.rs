@@ -8,6 +8,7 @@ use super::search::{Outcome, search};
 use super::verify;
 use crate::linearizability::budget::Meter;
 use crate::model::{Model, Value};
+use crate::sorting::LightSort as _;
 
 /// The proof that an object is not linearizable.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -180,7 +181,7 @@ impl<'a, M: Model> Window<'a, M> {
             Unit::Value(_) => NEVER,
         };
         let mut latest: Vec<Unit> = units.iter().filter(|_| !*has_values).cloned().collect();
-        latest.sort_by_key(|unit| std::cmp::Reverse(returned_ns(unit)));
+        latest.light_sort_by_key(|unit| std::cmp::Reverse(returned_ns(unit)));
         let counts = std::iter::successors(Some(1_usize), |count| count.checked_mul(2));
         for count in counts.take_while(|count| *count < latest.len()) {
             let mut few = latest[..count].to_vec();
@@ -244,6 +245,6 @@ pub(super) fn by_return<Op>(problem: &Problem<Op>) -> Vec<u32> {
     let required = (0..problem.items.len() as u32)
         .filter(|&item| problem.items[item as usize].returned_ns != NEVER);
     let mut items: Vec<u32> = required.collect();
-    items.sort_by_key(|&item| (problem.items[item as usize].returned_ns, item));
+    items.light_sort_by_key(|&item| (problem.items[item as usize].returned_ns, item));
     items
 }

@@ -7,6 +7,7 @@ use crate::history::operation::{Operation, Outcome};
 use crate::linearizability::general::{Claim, Refusal};
 use crate::model::{Call, Counter, CounterOp, Model, Value};
 use crate::seconds::digits_of;
+use crate::sorting::LightSort as _;
 
 /// The words for one refused object.
 pub(super) struct Words<'a> {
@@ -263,7 +264,7 @@ impl<'a> Words<'a> {
                 others.extend((ended_ns >= from_ns && begun_ns <= until_ns).then_some(place));
             }
         }
-        many.sort_by_key(|&place| (self.ended_ns(place), place));
+        many.light_sort_by_key(|&place| (self.ended_ns(place), place));
         (many, others)
     }
 
@@ -420,7 +421,7 @@ impl<'a> Words<'a> {
                 && Value::of(self.history, self.operation(*place).argument) == *value
         };
         let mut places: Vec<usize> = self.own().filter(is_it).collect();
-        places.sort_by_key(|&place| {
+        places.light_sort_by_key(|&place| {
             let operation = self.operation(place);
             (operation.outcome == Outcome::Fail, operation.invoked_ns, place)
         });

@@ -7,6 +7,7 @@ use crate::invariants::{self, Breach, Exhibit};
 use crate::linearizability::general::ModelResult;
 use crate::model::ModelChoice;
 use crate::seconds::digits_of;
+use crate::sorting::LightSort as _;
 
 impl Witness {
     /// The witness of an object that breaks its invariant; `None` for any other.
@@ -35,7 +36,7 @@ impl Witness {
         };
         let mut operations: Vec<WitnessOperation> = breach.exhibits.iter().map(operation).collect();
         number_processes(&mut operations);
-        operations.sort_by_key(|operation| (operation.invoked_ns, operation.invoke_line));
+        operations.light_sort_by_key(|operation| (operation.invoked_ns, operation.invoke_line));
         let times_ns = operations
             .iter()
             .flat_map(|operation| [Some(operation.invoked_ns), operation.returned_ns]);

@@ -7,6 +7,7 @@ use super::{Outcome, Witness, WitnessOperation};
 use crate::history::event::EventType;
 use crate::history::mark::Clock;
 use crate::history::read::FORMAT_VERSION;
+use crate::sorting::LightSort as _;
 
 /// A line of an operation whose value is kept to the letter; `line` says where it stood.
 #[derive(Serialize)]
@@ -79,7 +80,7 @@ impl Witness {
                     .map(|(line, kind)| (returned_ns, place, true, line, kind)),
             );
         }
-        events.sort_by_key(|&(time_ns, place, completes, ..)| (time_ns, place, completes));
+        events.light_sort_by_key(|&(time_ns, place, completes, ..)| (time_ns, place, completes));
         for (index, (_, place, _, line, kind)) in events.into_iter().enumerate() {
             self.push_event(&mut out, index, line, &self.operations[place], kind);
         }

@@ -12,6 +12,7 @@ use crate::linearizability::general::{Answer, Claim, ModelResult, Refusal, check
 use crate::model::{
     Call, Counter, CounterOp, Model, ModelChoice, ReturningCounter, Value, returns_a_number,
 };
+use crate::sorting::LightSort as _;
 
 impl Witness {
     /// The witness of an object that was judged by `choice`; `None` unless it is invalid.
@@ -47,7 +48,7 @@ impl Witness {
             None => of_window(history, choice, refusal),
         };
         number_processes(&mut operations);
-        operations.sort_by_key(|operation: &WitnessOperation| {
+        operations.light_sort_by_key(|operation: &WitnessOperation| {
             (operation.invoked_ns, operation.invoke_line)
         });
         show(history, &mut operations, words.digits);
@@ -78,7 +79,8 @@ fn returning_windows(
     let mut places: BTreeSet<usize> = refusal.window.iter().copied().collect();
     if result.places.iter().any(|place| is_told(&place)) {
         for after in [true, false] {
-            let all = check_model_of(history, &ReturningCounter { after }, &Options::default());
+            let all =
+                check_model_of(history, &ReturningCounter::of(history, after), &Options::default());
             let own = all.into_iter().find(|other| other.key == result.key);
             if let Some(ModelResult { answer: Answer::Invalid(refusal), .. }) = own {
                 places.extend(refusal.window);

@@ -7,6 +7,7 @@ use crate::history::History;
 use crate::history::operation::{Function, Operation};
 use crate::history::values::ValueId;
 use crate::seconds::fewest_digits;
+use crate::sorting::LightSort as _;
 
 /// The words of one certificate.
 pub(super) struct Words<'a> {
@@ -73,7 +74,7 @@ fn edges(history: &History, certificate: &Certificate) -> Vec<Edge> {
             .into_iter()
             .flatten()
             .collect();
-    edges.sort_by_key(|edge| {
+    edges.light_sort_by_key(|edge| {
         let then = &history.operations[edge.then];
         (edge.first != Place::INITIAL, then.f == Function::Read, then.invoked_ns, edge.then)
     });

@@ -67,6 +67,7 @@ use self::stream::Stream;
 pub use self::words::MessageId;
 use super::error::TraceError;
 use super::{Conditions, Promise, Violation, seconds};
+use crate::sorting::LightSort as _;
 
 /// Most nodes: a set of them is one number.
 const NODES_MAX: usize = 64;
@@ -348,7 +349,7 @@ impl RaftRules {
             breach.rests.absent & not_whole == 0 && breach.rests.timed & untimed == 0
         });
         // Stable: of each rule the one found first.
-        breaches.sort_by_key(|breach| breach.rule);
+        breaches.light_sort_by_key(|breach| breach.rule);
         let mut violations: Vec<Violation> = Vec::new();
         for group in breaches.chunk_by(|one, other| one.rule == other.rule) {
             let n_all = group.iter().map(|breach| breach.n_all).sum();

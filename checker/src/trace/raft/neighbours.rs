@@ -8,6 +8,7 @@ use super::event::{Event, What};
 use super::names::Names;
 use super::node::NodeState;
 use super::tell;
+use crate::sorting::LightSort as _;
 use crate::trace::neighbourhood::{Lane, NeighbourEvent, NeighbourMessage, Neighbourhood};
 
 /// How many events per node lead up to a breach.
@@ -76,7 +77,7 @@ pub(super) fn neighbourhood(
     origin_ns: u64,
 ) -> Neighbourhood {
     let mut picked: Vec<&(Node, Event)> = breach.around.events.iter().collect();
-    picked.sort_by_key(|(node, event)| (event.lamport, *node, event.line));
+    picked.light_sort_by_key(|(node, event)| (event.lamport, *node, event.line));
     let events = picked
         .iter()
         .map(|(node, event)| NeighbourEvent {

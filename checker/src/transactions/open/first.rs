@@ -3,6 +3,7 @@
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::script::{Act, Addition, Held, Script, of_list};
+use crate::sorting::LightSort as _;
 use crate::transactions::data::{Key, Outcome, Packed, Step, Transactions, Value};
 use crate::transactions::facts::{Facts, Read};
 use crate::transactions::writers::Writers;
@@ -131,7 +132,7 @@ fn early_counts(all: &Transactions, script: &Script) -> Vec<(Key, Held)> {
             found.extend(starts.into_iter().map(|start| (key, Held::Number(start))));
         }
     }
-    found.sort_unstable_by_key(|(key, _)| *key);
+    found.light_sort_by_key(|(key, _)| *key);
     found
 }
 
@@ -161,7 +162,7 @@ fn early_reads<'s>(all: &Transactions, script: &'s Script) -> Vec<(Key, &'s Held
             }
         }
     }
-    read.sort_by_key(|(returned_ns, ..)| *returned_ns);
+    read.light_sort_by_key(|(returned_ns, ..)| *returned_ns);
     read.retain(|(returned_ns, key, held)| {
         let first_ns = written.get(&(*key, *held));
         !is_other.contains(key) && first_ns.is_none_or(|first_ns| first_ns > returned_ns)

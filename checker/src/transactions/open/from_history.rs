@@ -8,13 +8,16 @@ use serde_json::value::RawValue;
 
 use super::script::{Act, Addition, Held, Script, Unjudged, of_list};
 use crate::history::History;
-use crate::history::formats::interpret::{Part, name_of, steps};
+use crate::history::formats::interpret::{Part, REAL_NULL, is_answered_otherwise, name_of, steps};
+use crate::sorting::LightSort as _;
 use crate::transactions::data::{Builder, Key, Outcome, Refused, Transactions};
 use crate::transactions::from_history::ended;
 
 /// Steps that change nothing, as their names say.
 const READS: [&str; 8] =
     ["rp", "scan", "range", "count", "read-all", "read-range", "read-predicate", "predicate-read"];
+
+const UNKNOWN: &str = "is unknown";
 
 /// The transactions of a history. `written` names the keys that are registers.
 pub(in crate::transactions) fn of_history(
@@ -28,13 +31,15 @@ pub(in crate::transactions) fn of_history(
         written,
         script: Script { zero, ..Script::default() },
         rows: Vec::new(),
-        has_results: false,
+        answers: FxHashSet::default(),
+        grown: FxHashSet::default(),
     };
     if history.initial.is_some() {
-        reading.script.deleted = Held::Value(reading.builder.value("\"nothing\""));
+        reading.script.deleted = Held::Value(reading.builder.value(REAL_NULL));
+        reading.grown = grown(history);
     }
     let mut operations: Vec<_> = history.operations.iter().collect();
-    operations.sort_by_key(|operation| operation.invoked_ns);
+    operations.light_sort_by_key(|operation| operation.invoked_ns);
     for (place, operation) in (0..).zip(operations) {
         let is_ok = operation.outcome == Outcome::Ok;
         let asked = history.value(operation.argument);
@@ -78,9 +83,11 @@ struct Reading<'r> {
     written: &'r FxHashSet<String>,
     script: Script,
     rows: Vec<Rows>,
-    /// Whether an increment was answered with another number than its step. Then such numbers are
-    /// results.
-    has_results: bool,
+    /// The numbers that were returned to increments that were asked with one. If they differ from
+    /// each other and from the steps, they are results.
+    answers: FxHashSet<(i64, bool)>,
+    /// The lists and counters, where registers begin with a value: a delete leaves no such value.
+    grown: FxHashSet<String>,
 }
 
 impl Reading<'_> {
@@ -88,9 +95,12 @@ impl Reading<'_> {
     fn step(
         &mut self,
         place: Place,
-        [_, _, asked]: [&str; 3],
-        [what, name, text]: [&str; 3],
+        request @ [_, _, asked]: [&str; 3],
+        answer @ [what, name, text]: [&str; 3],
     ) -> Option<Option<(Key, Act)>> {
+        if let Some(why) = self.doubt(request, answer) {
+            return self.unjudged(place, answer, why);
+        }
         let act = match Part::of(what) {
             Some(Part::Read) if !place.is_ok => return Some(None),
             Some(Part::Read) => Act::Read(self.held(name, text)?),
@@ -99,15 +109,32 @@ impl Reading<'_> {
             Some(Part::Delete) => Act::Delete,
             Some(Part::Add) => match addition(asked, text, place.is_ok) {
                 Some(addition) => {
-                    let is_other = addition.result.is_some_and(|result| result != addition.step);
-                    self.has_results |= is_other && asked != "null";
+                    let result = addition.result.filter(|_| addition.may_be_step);
+                    self.answers.extend(result.map(|result| (result, result != addition.step)));
                     Act::Add(addition)
                 }
-                None => return self.unjudged(place, what, name, text),
+                None => return self.unjudged(place, answer, UNKNOWN),
             },
-            None => return self.unjudged(place, what, name, text),
+            None => return self.unjudged(place, answer, UNKNOWN),
         };
         Some(Some((self.builder.key(name), act)))
+    }
+
+    /// Why a step of a known name may have done something else.
+    fn doubt(&self, asked: [&str; 3], answered: [&str; 3]) -> Option<&'static str> {
+        match Part::of(answered[0])? {
+            Part::Delete if asked[2] != "null" => {
+                Some("names a value, which may be all that it takes away")
+            }
+            Part::Delete if matches!(answered[2], "false" | "0") => Some("may have been refused"),
+            Part::Delete if self.grown.contains(answered[1]) => {
+                Some("may leave nothing, or the value of `--init`")
+            }
+            _ if asked[2] != REAL_NULL && is_answered_otherwise(asked, answered) => {
+                Some("was answered with another value than it was to write")
+            }
+            _ => None,
+        }
     }
 
     fn held(&mut self, name: &str, text: &str) -> Option<Held> {
@@ -125,9 +152,8 @@ impl Reading<'_> {
     fn unjudged(
         &mut self,
         place: Place,
-        what: &str,
-        name: &str,
-        text: &str,
+        [what, name, text]: [&str; 3],
+        why: &'static str,
     ) -> Option<Option<(Key, Act)>> {
         let called = name_of(what)?;
         let only_reads = READS.contains(&called);
@@ -145,6 +171,7 @@ impl Reading<'_> {
             transaction: place.transaction,
             line: place.line,
             name: called.to_owned(),
+            why,
             key: is_key.then(|| self.builder.key(name)),
             only_reads,
         });
@@ -182,14 +209,30 @@ impl Reading<'_> {
             steps.splice(place.step..place.step, (0..n_keys as u32).map(seen));
         }
         count(&mut self.script, &self.builder);
+        let first = self.answers.iter().next().map(|(number, _)| *number);
+        let has_results = self.answers.iter().any(|(_, is_other)| *is_other)
+            && self.answers.iter().any(|(number, _)| Some(*number) != first);
         for (_, act) in self.script.transactions.iter_mut().flatten() {
             if let Act::Add(addition) = act {
-                addition.may_be_step &= !self.has_results;
+                addition.may_be_step &= !has_results;
             }
         }
         self.builder.script(self.script);
         Some(self.builder.finish())
     }
+}
+
+/// The keys that are appended to or incremented, as JSON text.
+fn grown(history: &History) -> FxHashSet<String> {
+    let mut grown = FxHashSet::default();
+    for operation in &history.operations {
+        for [what, key, _] in steps(&history.value(operation.argument)).unwrap_or_default() {
+            if matches!(Part::of(what), Some(Part::Append | Part::Add)) {
+                grown.insert(key.to_owned());
+            }
+        }
+    }
+    grown
 }
 
 /// What is incremented holds numbers, and a missing one is the number that it begins with.
@@ -218,6 +261,5 @@ fn addition(asked: &str, answered: &str, is_ok: bool) -> Option<Addition> {
         return Some(Addition { step, result: None, may_be_step: false });
     }
     let result = Some(number(answered)?);
-    // The same number twice may be the step once more.
-    Some(Addition { step, result, may_be_step: asked != "null" && result == Some(step) })
+    Some(Addition { step, result, may_be_step: asked != "null" })
 }

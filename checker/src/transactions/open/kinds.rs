@@ -109,8 +109,19 @@ impl Kinds {
 
 /// Whether a list held an element that nobody appended, so that it may not have been empty before.
 pub(super) fn begins_with_elements(all: &Transactions, script: &Script) -> bool {
+    !filled(all, script).is_empty()
+}
+
+/// Whether such a list is deleted, too.
+pub(super) fn deletes_first_elements(all: &Transactions, script: &Script) -> bool {
+    let filled = filled(all, script);
+    let mut steps = script.transactions.iter().flatten();
+    !filled.is_empty() && steps.any(|(key, act)| *act == Act::Delete && filled.contains(key))
+}
+
+fn filled(all: &Transactions, script: &Script) -> FxHashSet<Key> {
     if all.begins_empty {
-        return false;
+        return FxHashSet::default();
     }
     let steps = || script.transactions.iter().flatten();
     let appended: FxHashSet<(Key, Value)> = steps()
@@ -118,9 +129,9 @@ pub(super) fn begins_with_elements(all: &Transactions, script: &Script) -> bool 
             |(key, act)| if let Act::Append(value) = act { Some((*key, *value)) } else { None },
         )
         .collect();
-    let is_there = |(key, act): &(Key, Act)| match act {
+    let is_there = |(key, act): &&(Key, Act)| match act {
         Act::Read(Held::List(list)) => list.iter().any(|value| !appended.contains(&(*key, *value))),
         _ => false,
     };
-    steps().any(is_there)
+    steps().filter(is_there).map(|(key, _)| *key).collect()
 }

@@ -6,11 +6,12 @@ use super::alone::{alone, lines};
 use super::decide::{Answer, Deciding};
 use super::definition;
 use super::fewest::fewest;
-use super::kinds::begins_with_elements;
+use super::kinds::{begins_with_elements, deletes_first_elements};
 use super::replay;
-use super::script::{Script, Words, plain};
+use super::script::{Script, Unjudged, Words, plain};
 use super::serial::{self, Found};
 use super::unsteady::Unsteady;
+use crate::sorting::LightSort as _;
 use crate::transactions::Options;
 use crate::transactions::data::{Key, Outcome, Transactions};
 use crate::transactions::effort::Effort;
@@ -36,6 +37,9 @@ const PARTS_STEPS: u64 = 40_000_000;
 
 /// Transactions that are tried in all orders.
 const ORDER_TRIES: u64 = 200_000;
+
+/// Why levels are open if lists showed what nobody appended.
+const FILLED: &str = "a list held an element that nobody appended, and may have held it before; `--init nil` says that it was empty";
 
 /// What is known of the levels.
 pub(in crate::transactions) struct Opened {
@@ -84,6 +88,11 @@ pub(super) fn judge_up_to(
                 .collect();
             (Answers { asked }, violations)
         }
+    };
+    // A delete hides what a list began with, so no order shows that it began empty.
+    let (answers, violations) = match deletes_first_elements(all, script) {
+        true => (Answers::of_any(&[answers, Answers::default()]), Vec::new()),
+        false => (answers, violations),
     };
     let (mut because, mut keys) = (Vec::new(), Vec::new());
     if !answers.undecided().is_empty() {
@@ -348,7 +357,7 @@ fn with_rest(all: &Transactions, mut order: Vec<u32>) -> Vec<u32> {
             !is_there[place as usize] && all.transactions[place as usize].outcome == Outcome::Ok
         })
         .collect();
-    rest.sort_by_key(|&place| all.transactions[place as usize].returned_ns);
+    rest.light_sort_by_key(|&place| all.transactions[place as usize].returned_ns);
     order.append(&mut rest);
     order
 }
@@ -389,13 +398,16 @@ fn reasons(all: &Transactions, script: &Script) -> Vec<String> {
             Some(key) => format!("key `{}` is not judged", plain(all.key_name(key))),
             None => "it may have changed any key".to_owned(),
         };
-        let (name, line) = (&step.name, step.line);
-        reasons.push(format!("the step `{name}` in line {line} is unknown, so {what}"));
+        let Unjudged { name, line, why, .. } = step;
+        reasons.push(format!("the step `{name}` in line {line} {why}, so {what}"));
     }
     if let Some((line, number)) = script.unsure_addition(all) {
         reasons.push(format!(
-            "in line {line} the answer {number} of an increment may be its step, with `--model plain-counter`, or its result, with `--model counter`"
+            "in line {line} the answer {number} of an increment may be its step or a count, with `--model plain-counter`, or its result, with `--model counter`"
         ));
+    }
+    if begins_with_elements(all, script) {
+        reasons.push(FILLED.to_owned());
     }
     if reasons.is_empty() {
         reasons.push(

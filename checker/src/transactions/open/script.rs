@@ -44,7 +44,7 @@ pub(in crate::transactions) struct Addition {
     pub(in crate::transactions) step: i64,
     /// What the key held then.
     pub(in crate::transactions) result: Option<i64>,
-    /// Whether the number in the answer may also be the step once more.
+    /// Whether the number in the answer may also be the step once more, or a count of rows.
     pub(in crate::transactions) may_be_step: bool,
 }
 
@@ -68,6 +68,8 @@ pub(in crate::transactions) struct Unjudged {
     pub(in crate::transactions) line: u32,
     /// What it is called in the file.
     pub(in crate::transactions) name: String,
+    /// What is the matter with it: `is unknown`.
+    pub(in crate::transactions) why: &'static str,
     /// The key that it touches; without one it may touch all.
     pub(in crate::transactions) key: Option<Key>,
     /// Whether its name says that it changes nothing.
@@ -117,6 +119,32 @@ impl Script {
         Some(script)
     }
 
+    /// The same where nothing that an increment returned counts.
+    pub(in crate::transactions) fn without_results(&self) -> Script {
+        let mut script = self.clone();
+        for (_, act) in script.transactions.iter_mut().flatten() {
+            if let Act::Add(addition) = act {
+                (addition.result, addition.may_be_step) = (None, false);
+            }
+        }
+        script
+    }
+
+    /// The same where the results of increments are what the keys held before them. `None` if no
+    /// increment has a result for certain.
+    pub(in crate::transactions) fn with_found_numbers(&self) -> Option<Script> {
+        let is_told = |(_, act): &(Key, Act)| {
+            matches!(act, Act::Add(Addition { result: Some(_), may_be_step: false, .. }))
+        };
+        let mut script = self.transactions.iter().flatten().any(is_told).then(|| self.clone())?;
+        for (_, act) in script.transactions.iter_mut().flatten() {
+            if let Act::Add(Addition { step, result: Some(result), .. }) = act {
+                *result = result.checked_add(*step)?;
+            }
+        }
+        Some(script)
+    }
+
     pub(in crate::transactions) fn has_additions(&self) -> bool {
         self.transactions.iter().flatten().any(|(_, act)| matches!(act, Act::Add(_)))
     }
@@ -157,7 +185,9 @@ impl Script {
     pub(super) fn unsure_addition(&self, all: &Transactions) -> Option<(u32, i64)> {
         all.transactions.iter().zip(&self.transactions).find_map(|(one, steps)| {
             steps.iter().find_map(|(_, act)| match act {
-                Act::Add(Addition { step, may_be_step: true, .. }) => Some((one.lines[1], *step)),
+                Act::Add(Addition { result, may_be_step: true, .. }) => {
+                    Some((one.lines[1], (*result)?))
+                }
                 _ => None,
             })
         })
@@ -342,7 +372,7 @@ pub(super) fn may_have_happened(all: &Transactions, place: u32) -> bool {
 }
 
 /// Whether a client had the answer to the first transaction when it asked for the second.
-pub(super) fn did_before(all: &Transactions, first: u32, second: u32) -> bool {
+pub(in crate::transactions) fn did_before(all: &Transactions, first: u32, second: u32) -> bool {
     let [one, other] = [first, second].map(|place| &all.transactions[place as usize]);
     // Where the times are equal, the lines decide.
     all.sessions[first as usize] == all.sessions[second as usize]

@@ -10,6 +10,7 @@ use std::hash::BuildHasher;
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
 use super::script::{Act, Held, Script, did_before};
+use crate::sorting::LightSort as _;
 use crate::transactions::data::{Key, Outcome, Transactions};
 use crate::transactions::effort::Effort;
 use crate::transactions::level::Order;
@@ -307,7 +308,9 @@ impl<'s> Search<'s> {
         };
         if !of_unknown {
             let mut first: Vec<u32> = next.iter().copied().filter(is_first).collect();
-            first.sort_by_key(|&place| std::cmp::Reverse(transactions[place as usize].returned_ns));
+            first.light_sort_by_key(|&place| {
+                std::cmp::Reverse(transactions[place as usize].returned_ns)
+            });
             return first;
         }
         // One of a client whose earlier transactions are out of sight has to wait.

@@ -16,7 +16,7 @@ pub(super) struct Cursor<'b> {
 }
 
 /// A key or a value as it stands in the file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Word<'b> {
     Nothing,
     /// A whole number, with its digits.

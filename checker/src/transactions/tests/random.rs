@@ -7,6 +7,7 @@ use super::histories::add;
 use crate::transactions::data::{Builder, Ended, Outcome, Transactions};
 use crate::transactions::definition;
 use crate::transactions::facts::Facts;
+use crate::transactions::forced::has_cycle;
 use crate::transactions::level::Level;
 use crate::transactions::levels::Answers;
 use crate::transactions::witness::{Proof, proof, witness};
@@ -123,12 +124,21 @@ fn every_level_is_what_its_definition_says() {
             );
             let proof = proof(&witness.part, level).expect("a reason");
             if let Proof::Circle(arrows) = &proof {
+                assert!(
+                    has_cycle(&witness.part, level),
+                    "seed {seed}, {level}\n{text}\n{arrows:?}"
+                );
                 for (arrow, next) in arrows.iter().zip(arrows.iter().cycle().skip(1)) {
                     assert_eq!(arrow.to, next.from, "seed {seed}, {level}\n{text}\n{arrows:?}");
                 }
             }
         }
         for level in Level::all() {
+            let is_refuted = has_cycle(&all, level);
+            assert!(
+                !is_refuted || answers.holds(level) == Some(false),
+                "seed {seed}, {level}\n{text:#?}"
+            );
             assert_eq!(
                 answers.holds(level),
                 Some(definition::holds(&all, level)),

@@ -201,7 +201,18 @@ pub(crate) fn returned_elements(history: &History) -> Option<(Elements, History)
         only_asked.remove(value);
         only_returned.remove(value);
     }
-    Some((shown(history, &only_asked, &only_returned)?, returned))
+    let elements = match shown(history, &only_asked, &only_returned)? {
+        // Counts and sizes are numbers like those that were asked for.
+        Elements::Returned if !both.is_empty() => Elements::Either,
+        elements => elements,
+    };
+    Some((elements, returned))
+}
+
+/// The history whose elements are what the additions returned, if reads show that they are.
+pub fn with_returned_elements(history: &History) -> Option<History> {
+    let (elements, returned) = returned_elements(history)?;
+    (elements == Elements::Returned).then_some(returned)
 }
 
 /// Which of these reads show. `None` if they show numbers: then the objects are counters.

@@ -13,6 +13,7 @@ use crate::history::formats::FieldNames;
 use crate::history::formats::text::Open;
 use crate::history::moments::Moments;
 use crate::history::operation::NEVER_NS;
+use crate::sorting::LightSort as _;
 
 /// What differs where no option can decide.
 const ANY_ORDER: &str = "operations in any order";
@@ -65,7 +66,7 @@ fn add(
 /// Lets each operation end when its process began the next one.
 fn end_in_turn(history: &mut History) {
     let mut places: Vec<usize> = (0..history.operations.len()).collect();
-    places.sort_by_key(|&place| {
+    places.light_sort_by_key(|&place| {
         let operation = &history.operations[place];
         std::cmp::Reverse((operation.invoked_ns, operation.invoke_line))
     });
@@ -84,7 +85,7 @@ fn end_in_turn(history: &mut History) {
 /// Lets each operation begin when its process had ended the one before.
 fn begin_in_turn(history: &mut History) {
     let mut places: Vec<usize> = (0..history.operations.len()).collect();
-    places.sort_by_key(|&place| {
+    places.light_sort_by_key(|&place| {
         let operation = &history.operations[place];
         (operation.returned_ns, operation.invoke_line)
     });

@@ -6,7 +6,7 @@ use std::hash::Hash;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::transactions::{Part, TXN, parts, rewritten};
+use super::transactions::{Part, TXN, parts, rewritten, steps};
 use super::{Given, at_line};
 use crate::history::History;
 use crate::history::error::{ReadError, ReadErrorKind};
@@ -42,7 +42,7 @@ impl Appended {
                 "append" => drop(appended.keys.insert(operation.key)),
                 TXN => {
                     let text = history.value(operation.argument);
-                    let parts = parts(&text).unwrap_or_default().into_iter();
+                    let parts = steps(&text).unwrap_or_default().into_iter();
                     let keys =
                         parts.filter(|[f, ..]| is_append(f)).map(|[_, key, _]| key.to_owned());
                     appended.of_txn.extend(keys);
@@ -58,7 +58,7 @@ impl Appended {
         history.operations.iter().any(|operation| {
             let of_txn = || {
                 let text = history.value(operation.argument);
-                parts(&text)
+                steps(&text)
                     .unwrap_or_default()
                     .iter()
                     .any(|[_, key, _]| !self.of_txn.contains(*key))
@@ -141,7 +141,8 @@ pub fn with_count(history: &History, first: i64) -> Option<History> {
         invoked_ns: 0,
         returned_ns: 0,
         argument,
-        observed: argument,
+        // It returned no number.
+        observed: ValueId::NULL,
         key,
         f: Function::Other(add),
         outcome: Outcome::Ok,
@@ -153,6 +154,19 @@ pub fn with_count(history: &History, first: i64) -> Option<History> {
     }
     insert(&mut history, additions);
     Some(history)
+}
+
+/// A history of nothing but reads looks like one of registers, in which null stands for the first
+/// value. This is the same as one of counters; `None` for every other history.
+pub(crate) fn only_read_counters(history: &History) -> Option<History> {
+    let first: i64 = history.initial.as_deref()?.parse().ok()?;
+    let only_reads = history.operations.iter().all(|operation| operation.f == Function::Read);
+    let mut counters = only_reads.then(|| History { initial: None, ..history.clone() })?;
+    for read in counters.operations.iter_mut().filter(|read| read.observed == ValueId::NULL) {
+        read.observed = ValueId::of_integer(first)?;
+    }
+    counters.functions.intern("add");
+    with_count(&counters, first)
 }
 
 /// Puts operations before all others.

@@ -20,18 +20,21 @@ mod wrapped;
 
 pub use self::alike::Spellings;
 pub(crate) use self::alike::{number_of, told as told_of_spelling};
+pub use self::answers::with_returned_elements;
 pub(crate) use self::answers::{Elements, returned_elements};
 pub(super) use self::begins::add_turns;
 pub(crate) use self::failures::MayHaveFailed;
-pub(crate) use self::initial::REAL_NULL;
 pub use self::initial::{
     Nulls, Unwritten, flag as initial_flag, with_count, with_first_writes, with_initial,
 };
+pub(crate) use self::initial::{REAL_NULL, only_read_counters};
 use self::keys::Tuples;
 pub use self::order::Order;
 pub(super) use self::possible_key::{PossibleKey, with_possible_key};
 use self::readings::Read;
-pub(crate) use self::transactions::{Part, has_read, keys_of, name_of, steps};
+pub(crate) use self::transactions::{
+    Part, has_read, is_answered_otherwise, keys_of, name_of, steps,
+};
 use super::{FieldNames, Format, Independent, ReadOptions};
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::line::UNNAMED;
@@ -63,6 +66,8 @@ pub struct Interpretations {
     pub(crate) fields: FieldNames,
     /// Operations that may have failed.
     pub(crate) doubted: Vec<MayHaveFailed>,
+    /// Whether the file lacks the begins or the ends of operations, which order them in real time.
+    pub(crate) lacks_real_time: bool,
 }
 
 /// What a file was read as, and what the user says about it.
@@ -93,14 +98,16 @@ pub(super) fn interpretations(
     let initial_is_known = given.options.initial.is_some()
         || raw.header.is_some()
         || given.format == Format::PorcupineKv;
-    let alone = |history| Interpretations {
-        main: Interpretation { history, flags: Vec::new() },
+    let of_one = |main| Interpretations {
+        main,
         others: Vec::new(),
         initial_is_known,
         nulls: initial::nulls_of(given.format),
         fields: given.options.fields.clone(),
         doubted: Vec::new(),
+        lacks_real_time: false,
     };
+    let alone = |history| of_one(Interpretation { history, flags: Vec::new() });
     let is_asked = given.options.independent != Independent::Auto
         || given.options.initial.is_some()
         || given.order.is_some();
@@ -157,11 +164,7 @@ pub(super) fn interpretations(
     }
     let mut readings = readings::in_order(reads);
     let main = readings.remove(0);
-    let nulls = initial::nulls_of(given.format);
-    let fields = given.options.fields.clone();
-    let doubted = Vec::new();
-    let others = readings;
-    Ok((Interpretations { main, others, initial_is_known, nulls, fields, doubted }, notes))
+    Ok((Interpretations { others: readings, ..of_one(main) }, notes))
 }
 
 /// Stores call reads and writes `get` and `put` as well. Other workloads may mean something else by
@@ -204,6 +207,7 @@ fn understood(
         );
     }
     transactions::recognise(&mut history);
+    transactions::keep_what_was_asked(&mut history);
     check_functions(&history)?;
     check_values(&mut history)?;
     answers::understand(&mut history);

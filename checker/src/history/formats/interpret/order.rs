@@ -107,6 +107,37 @@ fn ends(history: &History) -> Vec<End> {
     ends
 }
 
+/// The same ends, each as twice the place of its operation, and one more for a completion.
+fn in_line_order(history: &History) -> Vec<u32> {
+    const NO_END: u32 = u32::MAX;
+    // Where each end has a line of its own, nothing needs to be sorted.
+    let placed = || {
+        let mut at_line = vec![NO_END; n_lines(history)? + 1];
+        for (operation, place) in history.operations.iter().zip(0_u32..) {
+            let completed = operation.returned_ns().and(operation.complete_line());
+            for (line, side) in [Some(operation.invoke_line()), completed].into_iter().zip(0..) {
+                let Some(line) = line else { continue };
+                let before = std::mem::replace(&mut at_line[line as usize], 2 * place + side);
+                (before == NO_END).then_some(())?;
+            }
+        }
+        at_line.retain(|end| *end != NO_END);
+        Some(at_line)
+    };
+    let sorted = || ends(history).iter().map(|end| 2 * end.2 + u32::from(end.3)).collect();
+    placed().unwrap_or_else(sorted)
+}
+
+/// The last line with an operation. A file that was read has hardly more lines than events; `None`
+/// for a binary one that names any.
+fn n_lines(history: &History) -> Option<usize> {
+    let last = |operation: &Operation| {
+        operation.complete_line().unwrap_or_default().max(operation.invoke_line())
+    };
+    let lines = history.operations.iter().map(last).max().unwrap_or_default() as usize;
+    (lines <= 8 * history.operations.len() + 1_000).then_some(lines)
+}
+
 /// Whether both lines of each operation were written when it was done: they stand together, in the
 /// order in which the operations ended by the times. Then the lines say nothing that the times do not.
 fn is_written_when_done(history: &History) -> bool {
@@ -125,18 +156,13 @@ fn is_written_when_done(history: &History) -> bool {
 }
 
 fn lines_contradict_times(history: &History) -> bool {
-    let last = |operation: &Operation| {
-        operation.complete_line().unwrap_or_default().max(operation.invoke_line())
-    };
-    let lines = history.operations.iter().map(last).max().unwrap_or_default();
-    // A file that was read has hardly more lines than events; a binary one may name any.
-    if lines > 8 * history.operations.len() as u64 + 1_000 {
+    let Some(lines) = n_lines(history) else {
         return !ends(history).is_sorted_by(|one, other| {
             one.1 < other.1 || (one.1 == other.1 && (!one.3 || other.3))
         });
-    }
+    };
     // Each time with whether something ends there: no time is above 2^63.
-    let mut times = vec![NEVER_NS; lines as usize + 1];
+    let mut times = vec![NEVER_NS; lines + 1];
     for operation in &history.operations {
         times[operation.invoke_line() as usize] = operation.invoked_ns << 1;
         if let (Some(line), Some(returned_ns)) =
@@ -179,14 +205,19 @@ pub(super) fn apply(history: &mut History, order: Order) {
 
 fn by_lines(history: &mut History) {
     let mut last_ns = None;
-    let mut told = Vec::new();
-    for (line, told_ns, place, is_completion) in ends(history) {
+    let order = in_line_order(history);
+    let mut told = Vec::with_capacity(order.len());
+    for end in order {
+        let (operation, is_completion) = (&mut history.operations[end as usize / 2], end % 2 == 1);
+        let (line, at_ns) = match is_completion {
+            true => (operation.complete_line, &mut operation.returned_ns),
+            false => (operation.invoke_line, &mut operation.invoked_ns),
+        };
+        let (line, told_ns) = (line.into(), *at_ns);
         let time_ns = last_ns.map_or(0, |last_ns: u64| last_ns + 1).max(told_ns);
         last_ns = Some(time_ns);
         told.push(Placed { here_ns: time_ns, file_ns: told_ns, line });
-        let operation = &mut history.operations[place as usize];
-        *(if is_completion { &mut operation.returned_ns } else { &mut operation.invoked_ns }) =
-            time_ns;
+        *at_ns = time_ns;
     }
     history.moments = Moments::ByLines(told);
 }

@@ -2,6 +2,8 @@
 
 use serde_json::value::RawValue;
 
+use super::answers::is_acknowledgement;
+use super::wrapped::is_around;
 use crate::history::operation::{Function, Outcome, SmallId};
 use crate::history::values::ValueId;
 use crate::history::{History, Names};
@@ -23,14 +25,16 @@ pub(crate) enum Part {
 impl Part {
     /// The part with this function, as JSON text.
     pub(crate) fn of(f: &str) -> Option<Part> {
-        match name_of(f)? {
-            "r" | "read" => Some(Part::Read),
-            "w" | "write" => Some(Part::Write),
-            "append" => Some(Part::Append),
-            "delete" | "del" | "remove" | "d" => Some(Part::Delete),
-            "inc" | "incr" | "increment" => Some(Part::Add),
-            _ => None,
-        }
+        const NAMES: [(Part, &[&str]); 5] = [
+            (Part::Read, &["r", "read", "get"]),
+            (Part::Write, &["w", "write", "put"]),
+            (Part::Append, &["append"]),
+            (Part::Delete, &["delete", "del", "remove", "d"]),
+            (Part::Add, &["inc", "incr", "increment"]),
+        ];
+        let name = name_of(f)?;
+        let is_it = |names: &[&str]| names.iter().any(|known| known.eq_ignore_ascii_case(name));
+        NAMES.into_iter().find_map(|(part, names)| is_it(names).then_some(part))
     }
 }
 
@@ -115,6 +119,49 @@ pub(super) fn recognise(history: &mut History) {
     }
 }
 
+/// Whether an answer is that to this write or append, and has another value in it. A request without
+/// a value leaves it to the answer.
+pub(crate) fn is_answered_otherwise(asked: [&str; 3], answered: [&str; 3]) -> bool {
+    asked[2] != answered[2]
+        && asked[..2] == answered[..2]
+        && asked[2] != "null"
+        && matches!(Part::of(asked[0]), Some(Part::Write | Part::Append))
+}
+
+/// A write that was answered with null, `"OK"` or its value in another spelling wrote what it was
+/// asked to write.
+pub(super) fn keep_what_was_asked(history: &mut History) {
+    if history.functions.find(TXN).is_none() {
+        return;
+    }
+    for place in 0..history.operations.len() {
+        let operation = history.operations[place];
+        let observed = operation.observed().filter(|_| operation.outcome == Outcome::Ok);
+        let Some(observed) = observed.filter(|observed| *observed != operation.argument) else {
+            continue;
+        };
+        let texts = [operation.argument, observed].map(|value| history.value(value));
+        let Some((asked, mut answered)) = steps(&texts[0]).zip(steps(&texts[1])) else { continue };
+        let mut is_changed = false;
+        for (asked, answered) in asked.iter().zip(&mut answered) {
+            let says_done = |answer| {
+                answer == "null" || is_acknowledgement(answer) || is_around(asked[2], answer)
+            };
+            if is_answered_otherwise(*asked, *answered) && says_done(answered[2]) {
+                (answered[2], is_changed) = (asked[2], true);
+            }
+        }
+        if is_changed {
+            let text = joined(answered, |[f, key, value]| format!("[{f},{key},{value}]"));
+            history.operations[place].observed = history.values.intern(&text).unwrap_or(observed);
+        }
+    }
+}
+
+fn joined(steps: Vec<[&str; 3]>, step: impl Fn([&str; 3]) -> String) -> String {
+    format!("[{}]", steps.into_iter().map(step).collect::<Vec<_>>().join(","))
+}
+
 /// The transaction with every part rewritten; another value as it is.
 pub(super) fn rewritten(
     history: &mut History,
@@ -122,7 +169,11 @@ pub(super) fn rewritten(
     part: impl Fn([&str; 3]) -> String,
 ) -> ValueId {
     let text = history.value(value).into_owned();
-    let Some(parts) = parts(&text) else { return value };
-    let parts: Vec<String> = parts.into_iter().map(part).collect();
-    history.values.intern(&format!("[{}]", parts.join(","))).unwrap_or(value)
+    let Some(steps) = steps(&text).filter(|_| text.starts_with("[[")) else { return value };
+    // What an unknown step holds is unknown, too.
+    let rewritten = joined(steps, |step @ [f, key, of]| match Part::of(f) {
+        Some(_) => part(step),
+        None => format!("[{f},{key},{of}]"),
+    });
+    history.values.intern(&rewritten).unwrap_or(value)
 }

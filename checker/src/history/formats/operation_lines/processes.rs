@@ -5,6 +5,7 @@ use rustc_hash::FxHashMap;
 use crate::history::History;
 use crate::history::error::ReadErrorKind;
 use crate::history::operation::{NEVER_NS, Operation};
+use crate::sorting::LightSort as _;
 
 /// Processes below this have a place of their own in an array, the others are looked up.
 const DENSE: u64 = 1 << 20;
@@ -63,7 +64,7 @@ impl Processes {
             return Ok(());
         }
         let mut operations: Vec<&Operation> = history.operations.iter().collect();
-        operations.sort_by_key(|operation| {
+        operations.light_sort_by_key(|operation| {
             (operation.process, operation.invoked_ns, operation.returned_ns)
         });
         for two in operations.windows(2) {

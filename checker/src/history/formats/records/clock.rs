@@ -33,11 +33,43 @@ impl Stamp {
         let text = json.trim_matches('"').trim();
         if matches!(
             text,
-            "null" | "" | "never" | "none" | "None" | "inf" | "Infinity" | "NaN" | "nan"
+            "null" | "" | "never" | "none" | "None" | "inf" | "+Inf" | "Infinity" | "NaN" | "nan"
         ) {
             return Some(Stamp::Never);
         }
         number(text).or_else(|| span(text).or_else(|| date(text)).map(Stamp::Date))
+    }
+
+    /// Whether it is the largest number of 32 bits, or the largest whole one of JavaScript. These may
+    /// be times, too.
+    pub(super) fn is_largest_of_few_bits(self) -> bool {
+        let largest = [i32::MAX.into(), u32::MAX.into(), (1 << 53) - 1];
+        largest.into_iter().any(|largest: i128| self == Stamp::Number(largest * BILLION))
+    }
+
+    /// The same in a unit that is this many times finer.
+    pub(super) fn times(self, factor: i128) -> Stamp {
+        match self {
+            Stamp::Number(number) => Stamp::Number(number.saturating_mul(factor)),
+            other => other,
+        }
+    }
+
+    /// The end of what began then and took this long; `None` if the two have no unit in common.
+    /// `unit_ns` is that of numbers, if it is known.
+    pub(super) fn plus(self, span: Stamp, unit_ns: Option<i128>) -> Option<Stamp> {
+        Some(match (self, span) {
+            (Stamp::Never, _) | (_, Stamp::Never) => Stamp::Never,
+            (_, Stamp::Number(span)) if span < 0 => Stamp::Never,
+            (Stamp::Number(begin), Stamp::Number(span)) => Stamp::Number(begin.checked_add(span)?),
+            (Stamp::Date(begin), Stamp::Date(span)) => Stamp::Date(begin.checked_add(span)?),
+            (Stamp::Date(begin), Stamp::Number(span)) => {
+                Stamp::Date(begin + span.checked_mul(unit_ns?)? / BILLION)
+            }
+            (Stamp::Number(begin), Stamp::Date(span)) => {
+                Stamp::Number(begin.checked_add(span.checked_mul(BILLION)? / unit_ns?)?)
+            }
+        })
     }
 }
 
@@ -53,7 +85,11 @@ fn number(text: &str) -> Option<Stamp> {
     if whole.is_empty() || !is_digits(whole) || !is_digits(fraction) {
         return None;
     }
-    let exponent: i32 = exponent.parse().ok().filter(|exponent| (-30..=30).contains(exponent))?;
+    let exponent: i32 = exponent.parse().ok()?;
+    if sign > 0 && exponent >= f32::MAX_10_EXP {
+        return Some(Stamp::Never);
+    }
+    (-30..=30).contains(&exponent).then_some(())?;
     // As many digits behind the point as a billionth has.
     let mut digits = format!("{whole}{fraction}");
     let shift = 9 + exponent - i32::try_from(fraction.len()).ok()?;
@@ -161,6 +197,18 @@ fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
     365 * year + leap_days + (153 * month + 2) / 5 + day - 1 - 719_468
 }
 
+/// Nanoseconds in the unit that the name of a field has at its end.
+pub(super) fn unit_ns(name: &str) -> Option<i128> {
+    let ends = |ends: &[&str]| ends.iter().any(|end| name.ends_with(end));
+    Some(match () {
+        () if ends(&["_ns", "Ns", "nanos", "Nanos", "nanoseconds"]) => 1,
+        () if ends(&["_us", "Us", "micros", "Micros", "microseconds"]) => 1_000,
+        () if ends(&["_ms", "Ms", "millis", "Millis", "milliseconds"]) => 1_000_000,
+        () if ends(&["_s", "_sec", "Sec", "_seconds", "Seconds"]) => BILLION,
+        () => return None,
+    })
+}
+
 /// How the numbers of a file become nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Scale {
@@ -175,17 +223,6 @@ impl Scale {
     pub(super) fn of(name: &str, numbers: impl Iterator<Item = i128> + Clone) -> Scale {
         let largest = numbers.clone().max().unwrap_or_default() / BILLION;
         let has_fractions = numbers.clone().any(|number| number % BILLION != 0);
-        let named = || {
-            let ends = |ends: &[&str]| ends.iter().any(|end| name.ends_with(end));
-            let unit_ns = match () {
-                () if ends(&["_ns", "Ns", "nanos", "Nanos", "nanoseconds"]) => 1,
-                () if ends(&["_us", "Us", "micros", "Micros", "microseconds"]) => 1_000,
-                () if ends(&["_ms", "Ms", "millis", "Millis", "milliseconds"]) => 1_000_000,
-                () if ends(&["_s", "_sec", "Sec", "_seconds", "Seconds"]) => BILLION,
-                () => return None,
-            };
-            Some(unit_ns)
-        };
         // Seconds since 1970 have ten digits, milliseconds thirteen.
         let by_size = || match largest {
             1_000_000_000..=9_999_999_999 if has_fractions => BILLION,
@@ -194,7 +231,7 @@ impl Scale {
             _ if has_fractions => BILLION,
             _ => 1,
         };
-        let mut unit_ns = named().unwrap_or_else(by_size);
+        let mut unit_ns = unit_ns(name).unwrap_or_else(by_size);
         // A fraction of a nanosecond would be lost, and with it an order.
         while unit_ns < BILLION
             && numbers.clone().any(|number| number.saturating_mul(unit_ns) % BILLION != 0)

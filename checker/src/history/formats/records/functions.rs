@@ -49,6 +49,11 @@ impl Functions {
         if !numbers.is_empty() {
             return Err(of_numbers(&numbers));
         }
+        // What is put into a queue is not written.
+        if functions.values().any(|ours| ours == "dequeue" || ours == "drain") {
+            let puts = functions.values_mut().filter(|ours| *ours == "put");
+            puts.for_each(|ours| "enqueue".clone_into(ours));
+        }
         let objects = objects_of(functions.values().map(String::as_str));
         let mut open = Vec::new();
         for (name, meanings) in vague {

@@ -21,6 +21,7 @@ use crate::history::names::Names;
 use crate::history::pairing::{ACTORS, Pairing};
 use crate::history::values::ValueId;
 use crate::history::{History, Mark};
+use crate::sorting::LightSort as _;
 
 const SECOND_NS: i128 = 1_000_000_000;
 
@@ -42,9 +43,10 @@ pub(super) fn history(
     findings: &Findings,
 ) -> Result<History, ReadError> {
     all.conclude();
+    take_largest_for_never(&mut all.steps);
     let is_timed = all.steps.iter().any(|step| step.time.is_some() || step.end.is_some());
     if !is_timed && all.steps.iter().all(|step| step.index.is_some()) {
-        all.steps.sort_by_key(|step| step.index);
+        all.steps.light_sort_by_key(|step| step.index);
     }
     let times = times(&all, layout, is_timed)?;
     let mut marks = Vec::new();
@@ -56,7 +58,7 @@ pub(super) fn history(
             Err(_) if is_timed => {
                 marks.clear();
                 let mut places: Vec<usize> = (0..all.steps.len()).collect();
-                places.sort_by_key(|&place| times[place][0]);
+                places.light_sort_by_key(|&place| times[place][0]);
                 joined(&all, places.into_iter(), &times, &mut marks).or(by_lines)
             }
             other => other,
@@ -67,7 +69,7 @@ pub(super) fn history(
     if !is_timed {
         findings.without_times();
     }
-    let lacks_ends = lacks_ends(&all, layout);
+    let lacks_ends = layout.lacks_ends();
     let of_times = [Role::Time, Role::End, Role::Begin];
     findings.open(|open| {
         let role = of_times.into_iter().find(|role| layout.has(*role));
@@ -95,9 +97,19 @@ pub(super) fn history(
     Ok(history)
 }
 
-/// Whether each line is a whole operation that only says when it began.
-fn lacks_ends(all: &Steps<'_>, layout: &Layout) -> bool {
-    all.are_whole && layout.has(Role::Begin) && !layout.has(Role::End) && !layout.has(Role::Time)
+/// A number of few bits that no time exceeds stands for an end that never came.
+fn take_largest_for_never(steps: &mut [Step]) {
+    let number = |stamp: Option<Stamp>| match stamp {
+        Some(Stamp::Number(number)) => Some(number),
+        _ => None,
+    };
+    let last = steps.iter().filter_map(|step| number(step.end).max(number(step.time))).max();
+    let Some(last) = last.map(Stamp::Number).filter(|last| last.is_largest_of_few_bits()) else {
+        return;
+    };
+    for step in steps.iter_mut().filter(|step| step.end == Some(last)) {
+        step.end = Some(Stamp::Never);
+    }
 }
 
 /// Whether a step says when its operation began, or at least that it did.
@@ -122,8 +134,7 @@ fn times(all: &Steps<'_>, layout: &Layout, is_timed: bool) -> Result<Vec<[u64; 2
         let message = "some times are numbers and some are dates; write all of them in one way";
         return Err(at(1, ReadErrorKind::Meaning(message.into())));
     }
-    let role = [Role::Time, Role::Begin, Role::End].into_iter().find(|role| layout.has(*role));
-    let scale = Scale::of(layout.name(role.unwrap_or(Role::Time)), numbers());
+    let scale = Scale::of(layout.clock(), numbers());
     // A day of today is far from 1970.
     let dates = stamps().filter_map(|stamp| match stamp {
         Stamp::Date(ns) => Some(ns),
@@ -146,7 +157,7 @@ fn times(all: &Steps<'_>, layout: &Layout, is_timed: bool) -> Result<Vec<[u64; 2
         Ok([begin_ns, end.unwrap_or(begin_ns)])
     });
     let mut times: Vec<[u64; 2]> = each.collect::<Result<_, ReadError>>()?;
-    if lacks_ends(all, layout) {
+    if layout.lacks_ends() {
         let last_ns = times.iter().map(|[begin_ns, _]| begin_ns + 1).max().unwrap_or_default();
         times.iter_mut().for_each(|[_, end_ns]| *end_ns = last_ns);
     }
@@ -331,7 +342,7 @@ fn assemble(
     times: &[[u64; 2]],
 ) -> Result<(), ReadError> {
     let begin_ns = |joined: &Joined| joined.begin.or(joined.end).map_or(0, |place| times[place][0]);
-    joined.sort_by_key(begin_ns);
+    joined.light_sort_by_key(begin_ns);
     let mut pairing = Pairing::of_raw_values();
     let mut processes = Processes::of(all);
     let mut turns = Turns::of(all, &joined);
@@ -361,14 +372,14 @@ fn assemble(
             end_ns = if kind == EventType::Info { u64::MAX } else { returned };
             take(&line(all, end, (number, time), kind, Some(step)), end.line)?;
         }
-        let may_overlap = !is_dated || lacks_ends(all, layout);
+        let may_overlap = !is_dated || layout.lacks_ends();
         let process = processes.take(step.process, begin, end_ns, may_overlap);
         if let Some(operation) = history.operations.last_mut() {
             operation.process = process;
         }
     }
     history.process_names = processes.process_names;
-    history.operations.sort_by_key(|operation| operation.invoke_line);
+    history.operations.light_sort_by_key(|operation| operation.invoke_line);
     Ok(())
 }
 

@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::clock::Stamp;
+use super::clock::{Stamp, unit_ns};
 use super::given::FieldNames;
 use super::proposal::{Proposal, takes_value, words_of};
 use super::question::{Question, shown};
 use super::record::{Record, words};
 use super::roles::{Role, plain};
 use super::words::{Meaning, Stage};
+use crate::sorting::LightSort as _;
 
 /// The fields of a file with what they say.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -26,6 +27,9 @@ const OWN: [&str; 5] = ["proc", "inv", "ret", "arg", "res"];
 
 /// Fields that may be what an operation does, or whether it begins, only by what stands in them.
 const BY_CONTENT: [&str; 5] = ["action", "kind", "state", "name", "what"];
+
+/// Parts of the names of fields that say how long an operation took.
+const SPANS: [&str; 4] = ["latency", "duration", "elapsed", "took"];
 
 impl Layout {
     /// The layout of a file that begins with these records.
@@ -64,6 +68,7 @@ impl Layout {
         layout.settle_rivals(sample, given)?;
         layout.drop_line_numbers(sample);
         layout.ask_for_missing(sample, given)?;
+        layout.ask_for_duration(given)?;
         Ok(layout)
     }
 
@@ -114,6 +119,46 @@ impl Layout {
         self.fields.iter().find(|(of, _)| *of == role).map_or("", |(_, name)| name)
     }
 
+    /// Whether whole operations have no field for their end.
+    pub(super) fn lacks_ends(&self) -> bool {
+        self.has(Role::Begin)
+            && ![Role::End, Role::Time, Role::Duration, Role::Type]
+                .into_iter()
+                .any(|role| self.has(role))
+    }
+
+    /// The field whose unit all times are given in: the finest, where names say it.
+    pub(super) fn clock(&self) -> &str {
+        let roles = [Role::Time, Role::Begin, Role::End, Role::Duration].into_iter();
+        let names = roles.filter(|role| self.has(*role)).map(|role| self.name(role));
+        names.min_by_key(|name| unit_ns(name).unwrap_or(i128::MAX)).unwrap_or_default()
+    }
+
+    /// A duration would give operations their ends. Its unit is often another than that of their
+    /// begins, and an end that is too early accuses the store.
+    fn ask_for_duration(&mut self, given: &FieldNames) -> Result<(), Question> {
+        let is_span = |name: &String| {
+            given.role(name).is_none() && SPANS.iter().any(|span| plain(name).contains(span))
+        };
+        let Some(place) = self.ignored.iter().position(is_span).filter(|_| self.lacks_ends())
+        else {
+            return Ok(());
+        };
+        let (name, begin) = (self.ignored.remove(place), self.name(Role::Begin));
+        if unit_ns(&name).and(unit_ns(begin)).is_some() {
+            self.fields.push((Role::Duration, name));
+            return Ok(());
+        }
+        let unit = format!("a duration in the unit of {}", shown(begin));
+        Err(Question {
+            what: format!("{} looks like {}", shown(&name), Role::Duration.description()),
+            answers: vec![
+                (unit, vec![format!("duration={name}")]),
+                ("a field that means nothing".to_owned(), vec![format!("ignore={name}")]),
+            ],
+        })
+    }
+
     /// Whether every field has the name that it has in Squall's own files.
     pub(super) fn is_own(&self) -> bool {
         let known = ["time", "type", "process", "f", "key", "value", "index", "error"];
@@ -125,7 +170,7 @@ impl Layout {
     /// Leaves one field for each role, unless lines have one or the other.
     fn settle_rivals(&mut self, sample: &[Record], given: &FieldNames) -> Result<(), Question> {
         let is_own = |name: &str, role: Role| name == role.word() || OWN.contains(&name);
-        self.fields.sort_by_key(|(role, name)| !is_own(name, *role));
+        self.fields.light_sort_by_key(|(role, name)| !is_own(name, *role));
         let mut settled: Vec<(Role, String)> = Vec::new();
         for (role, name) in std::mem::take(&mut self.fields) {
             let pairs = |first: &str| -> Vec<(String, String)> {
@@ -371,7 +416,7 @@ fn has_few_words(name: &str, sample: &[Record]) -> bool {
 /// Whether two fields of one role say different things, so that it matters which one counts.
 fn differ(role: Role, pairs: &[(String, String)], first_is_own: bool) -> bool {
     match role {
-        Role::Time | Role::Begin | Role::End => {
+        Role::Time | Role::Begin | Role::End | Role::Duration => {
             let time = |text: &str| match Stamp::of(text) {
                 Some(Stamp::Number(time) | Stamp::Date(time)) => Some(time),
                 _ => None,
@@ -410,7 +455,7 @@ pub(super) fn looks_like(name: &str, role: Role, sample: &[Record]) -> bool {
                 |value: &&str| matches!(Stamp::of(value), Some(Stamp::Date(_) | Stamp::Number(_)));
             let is_named = has(&["time", "stamp", "clock", "date", "nanos", "millis", "micros"])
                 || ["_ns", "_us", "_ms", "_at"].iter().any(|end| name.ends_with(end));
-            let is_span = has(&["latency", "duration", "elapsed", "timeout"]);
+            let is_span = has(&SPANS) || has(&["timeout"]);
             !values.is_empty()
                 && !is_span
                 && (values.iter().all(is_date) || (is_named && values.iter().all(is_time)))

@@ -12,6 +12,7 @@ use super::record::{Record, words};
 use super::roles::Role;
 use super::words::{Meaning, SEE, Stage};
 use crate::history::event::EventType;
+use crate::sorting::LightSort as _;
 
 /// Words that a field of types may have.
 const STAGES_MAX: usize = 6;
@@ -210,7 +211,7 @@ impl Finding<'_> {
             counts.keys().any(|word| self.stage(word) == Some(Stage::Ended(EventType::Ok)));
         let mut unknown: Vec<(&String, usize)> =
             counts.into_iter().filter(|(word, _)| self.stage(word).is_none()).collect();
-        unknown.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+        unknown.light_sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         for (place, (word, _)) in unknown.into_iter().enumerate() {
             let ours = if place == 0 && !is_known { "ok" } else { "info" };
             self.proposal.words.push((ours, word.clone()));

@@ -15,6 +15,8 @@ pub(super) enum Role {
     Index,
     Begin,
     End,
+    /// How long an operation took, where its end is missing.
+    Duration,
     Outcome,
     Error,
     /// The number of the operation, by which its two lines find each other.
@@ -30,7 +32,7 @@ pub(super) enum Role {
 }
 
 /// What a user types for each.
-const TYPED: [(&str, Role); 18] = [
+const TYPED: [(&str, Role); 19] = [
     ("time", Role::Time),
     ("type", Role::Type),
     ("process", Role::Process),
@@ -40,6 +42,7 @@ const TYPED: [(&str, Role); 18] = [
     ("index", Role::Index),
     ("begin", Role::Begin),
     ("end", Role::End),
+    ("duration", Role::Duration),
     ("outcome", Role::Outcome),
     ("error", Role::Error),
     ("id", Role::Id),
@@ -288,6 +291,7 @@ impl Role {
             Role::Index => "the index of a line",
             Role::Begin => "when an operation began",
             Role::End => "when an operation ended",
+            Role::Duration => "how long an operation took",
             Role::Outcome => "whether an operation succeeded",
             Role::Error => "the error",
             Role::Id => "the number of an operation",

@@ -2,7 +2,7 @@
 
 use rustc_hash::FxHashSet;
 
-use super::clock::Stamp;
+use super::clock::{Stamp, unit_ns};
 use super::doubts::Doubt;
 use super::functions::Functions;
 use super::given::FieldNames;
@@ -57,6 +57,8 @@ pub(super) struct Steps<'a> {
     pub(super) steps: Vec<Step>,
     pub(super) names: Names,
     pub(super) values: ValueTable,
+    /// The times whose unit is coarser than that of others, and by how much.
+    factors: Vec<(Role, i128)>,
     skipped: Option<(u64, u64)>,
     doubts: Vec<Doubt>,
     /// For each doubt the lines that it is about.
@@ -79,7 +81,13 @@ impl<'a> Steps<'a> {
             otherwise: given.option_with([format!("ignore={}", doubt.name)]),
             lines: FxHashSet::default(),
         });
+        let factor = |role: Role| {
+            let factor = unit_ns(layout.name(role))? / unit_ns(layout.clock())?;
+            (factor > 1).then_some((role, factor))
+        };
+        let times = [Role::Time, Role::Begin, Role::End, Role::Duration];
         Steps {
+            factors: times.into_iter().filter_map(factor).collect(),
             layout,
             given,
             findings,
@@ -237,7 +245,10 @@ impl<'a> Steps<'a> {
         let Some(value) = self.layout.get(record, role) else { return Ok(None) };
         match Stamp::of(value) {
             Some(Stamp::Never) => Ok(None),
-            Some(time) => Ok(Some(time)),
+            Some(time) => {
+                let factor = self.factors.iter().find(|(of, _)| *of == role);
+                Ok(Some(factor.map_or(time, |(_, factor)| time.times(*factor))))
+            }
             None => Err(at(
                 self.line,
                 ReadErrorKind::Row(format!(
@@ -253,7 +264,11 @@ impl<'a> Steps<'a> {
     fn end(&self, record: &Record) -> Result<Option<Stamp>, ReadError> {
         let role = if self.layout.has(Role::End) { Role::End } else { Role::Time };
         if !self.layout.has(role) {
-            return Ok(None);
+            return self
+                .layout
+                .has(Role::Duration)
+                .then(|| self.after_duration(record))
+                .transpose();
         }
         let begin = self.time(record, Role::Begin)?;
         let is_below = |time: Stamp| match (time, begin) {
@@ -262,6 +277,15 @@ impl<'a> Steps<'a> {
         };
         let end = self.time(record, role)?;
         Ok(Some(end.filter(|end| !is_below(*end)).unwrap_or(Stamp::Never)))
+    }
+
+    fn after_duration(&self, record: &Record) -> Result<Stamp, ReadError> {
+        let begin = self.time(record, Role::Begin)?.unwrap_or(Stamp::Never);
+        let span = self.time(record, Role::Duration)?.unwrap_or(Stamp::Never);
+        begin.plus(span, unit_ns(self.layout.clock())).ok_or_else(|| {
+            let what = "the unit of its begin or of its duration is unknown; end the name of the field with it, as in `took_ms`";
+            at(self.line, ReadErrorKind::Row(what.into()))
+        })
     }
 
     /// What an operation was asked with, and what it saw.

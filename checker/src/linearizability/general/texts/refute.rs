@@ -5,6 +5,7 @@ use rustc_hash::FxHashMap;
 use super::bases::{Bases, Dated, Reads};
 use super::deeds::{Deed, Deeds, grows};
 use super::pieces::{Pieces, TakenApart};
+use crate::sorting::LightSort as _;
 
 /// Operations that refute a key, by their places, in the order of their invocations.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +23,7 @@ impl Window {
         let mut deeds: Vec<&Deed<'_>> = others.iter().copied().chain([read]).collect();
         // The null before all operations is none of them.
         deeds.retain(|deed| deed.invoked_ns != i64::MIN);
-        deeds.sort_by_key(|deed| (deed.invoked_ns, deed.place));
+        deeds.light_sort_by_key(|deed| (deed.invoked_ns, deed.place));
         deeds.dedup_by_key(|deed| deed.place);
         Window {
             places: deeds.iter().map(|deed| deed.place as usize).collect(),
@@ -170,7 +171,7 @@ impl Epoch<'_, '_> {
         let known =
             self.reads.iter().copied().chain([self.base]).min_by_key(|deed| deed.returned_ns)?;
         let mut by_invocation = self.reads.clone();
-        by_invocation.sort_by_key(|read| read.invoked_ns);
+        by_invocation.light_sort_by_key(|read| read.invoked_ns);
         // From each on the shortest.
         let mut shortest = by_invocation.clone();
         for place in (1..shortest.len()).rev() {

@@ -1,0 +1,17 @@
+//! Whether the answer of a transaction writes what its request asked for, without keeping either.
+
+use std::hash::BuildHasher;
+
+use rustc_hash::FxBuildHasher;
+
+use super::cursor::Word;
+
+/// A hash of the values that a transaction writes, in their order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Written(u64);
+
+impl Written {
+    pub(super) fn add(&mut self, value: Word<'_>) {
+        self.0 = FxBuildHasher.hash_one((self.0, value));
+    }
+}
