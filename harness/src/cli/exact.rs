@@ -71,6 +71,9 @@ fn record(wish: Wish<'_>, seed: u64) -> Result<Option<RunFolder>> {
     if options.rate == squall_workloads::Options::default().rate {
         options.rate = RATE;
     }
+    // Inside, no engine hands an image out.
+    let usual = || plan.system.has_image().then(|| Program::usual(&plan.system));
+    let program = program.map(Ok).or_else(usual).transpose()?;
     let image = exact::image(&plan, program.as_ref())?;
     let asked = faults.map(|faults| format!("--asked={faults}"));
     let named = program.as_ref().map(|program| program::word(&program.path));

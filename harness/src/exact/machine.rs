@@ -8,6 +8,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use super::guest::{AT, BRANCH, FAILED, LEFT, ORDERS};
@@ -255,7 +257,10 @@ impl<'a> Machine<'a> {
         if self.setup.log == Log::Play {
             return Ok(());
         }
-        self.ask("quit", json!({}))?;
+        // QEMU logs `quit` before the last instructions that have run, so a replay could end before
+        // them. It logs a signal behind them (qemu/replay/replay.c, `replay_finish`).
+        let pid = Pid::from_raw(i32::try_from(self.child.id()).context("name QEMU")?);
+        kill(pid, Signal::SIGTERM).context("end QEMU")?;
         let status = self.child.wait().context("wait for QEMU")?;
         if status.success() { Ok(()) } else { Err(self.death()) }
     }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 
 use super::image::Image;
 use crate::codec;
-use crate::exit::usage;
+use crate::image::{Unpacked, cache};
 use crate::plan::Plan;
 use crate::systems::program::Program;
 use crate::systems::{SystemPlan, find_program};
@@ -54,14 +54,6 @@ const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 /// # Errors
 /// A usage error, if something is missing here.
 pub(crate) fn image(plan: &Plan, program: Option<&Program>) -> Result<Image> {
-    if let SystemPlan::ClusterFile(settings) = &plan.system
-        && let Some(container) = &settings.cluster.image
-    {
-        return Err(usage(
-            format!("nodes from a container image, such as {container}, cannot be recorded"),
-            "write a cluster file that starts an installed program, or leave out `--exact`",
-        ));
-    }
     let mut image = Image::default();
     FOLDERS.iter().for_each(|folder| image.folder(folder));
     for name in SETTINGS {
@@ -79,10 +71,20 @@ pub(crate) fn image(plan: &Plan, program: Option<&Program>) -> Result<Image> {
         Some(program) => Some(program.path.clone()),
         None => plan.system.settings().usual_program().ok().map(|(path, _)| path),
     };
-    under_test.iter().try_for_each(|program| add(&mut image, program))?;
+    match under_test.as_deref().and_then(Unpacked::at) {
+        Some(unpacked) => {
+            image.add_root(&unpacked.root())?;
+            let (path, text) = cache::for_another_machine(&unpacked);
+            image.make(&path.display().to_string(), text.into_bytes(), 0o644);
+        }
+        None => under_test.iter().try_for_each(|program| add(&mut image, program))?,
+    }
     if let SystemPlan::ClusterFile(settings) = &plan.system {
         settings.programs.keys().try_for_each(|program| add(&mut image, program))?;
-        let files = image.add_tree(&settings.files, &is_of_cluster)?;
+        // Nodes run from what was unpacked.
+        let archive = settings.cluster.image.as_ref().map(|name| settings.files.join(name));
+        let is_needed = |path: &Path| is_of_cluster(path) && archive.as_deref() != Some(path);
+        let files = image.add_tree(&settings.files, &is_needed)?;
         let scripts = files.iter().filter_map(|file| script(file));
         let called = scripts.chain(texts(&codec::value(&settings.cluster)));
         let called: Vec<PathBuf> = called.flat_map(|text| programs_in(&text)).collect();

@@ -15,7 +15,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::ErrorKind;
 #[cfg(test)]
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::SystemTime;
@@ -116,7 +116,8 @@ impl Cache {
         let lock = self.lock(key, FlockOperation::LockExclusive)?.context("wait for the cache")?;
         // Another process may have made it meanwhile.
         if Unpacked::at(&folder).is_none() {
-            self.make_room(expected_bytes)?;
+            // What may not fit at all takes nobody's place before that is known.
+            self.make_room(if expected_bytes > self.bytes_max { 0 } else { expected_bytes })?;
             self.fill(key, make).map_err(|error| self.explain(error))?;
         }
         flock(&lock, FlockOperation::LockShared).context("share the lock of an image")?;
@@ -134,6 +135,11 @@ impl Cache {
         // One of an earlier boot.
         remove(&place)?;
         fs::create_dir_all(new.join(ROOT)).context("make a folder for the image")?;
+        if !self.in_place {
+            // Its programs may be set-user-ID root.
+            let own = fs::Permissions::from_mode(0o700);
+            fs::set_permissions(&new, own).context("close the folder of the image to others")?;
+        }
         let made = make(&new, &mut Room::of(self.bytes_max)).and_then(|image| {
             if self.in_place {
                 let kept = Kept { boot: String::new(), has_owners: true, image };
@@ -197,6 +203,10 @@ impl Cache {
         for entry in fs::read_dir(&self.folder).context("read the cache")? {
             let path = entry.context("read the cache")?.path();
             let key = path.file_stem().and_then(OsStr::to_str).unwrap_or_default().to_owned();
+            // Somebody else's: each of ours has its lock.
+            if !path.with_extension("lock").is_file() {
+                continue;
+            }
             match path.extension().and_then(OsStr::to_str) {
                 Some("new") => {
                     if let Some(_lock) =
@@ -271,6 +281,12 @@ pub(super) fn read(folder: &Path) -> Option<Image> {
     let lasts = |kept: &Kept| kept.boot.is_empty() || kept.boot == boot();
     let fits = |kept: &Kept| lasts(kept) && (kept.has_owners || !has_other_users());
     stored(folder).filter(fits).map(|kept| kept.image)
+}
+
+/// The file by which another machine knows that the files of an image are complete, and its text.
+pub(crate) fn for_another_machine(unpacked: &Unpacked) -> (PathBuf, String) {
+    let kept = Kept { boot: String::new(), has_owners: true, image: unpacked.image.clone() };
+    (unpacked.folder.join(IMAGE), codec::pretty(&kept))
 }
 
 /// Says that an entry is complete, once its files are on the disk.

@@ -1,12 +1,19 @@
 //! A run that is recorded in an emulated machine comes again with the same bytes.
 
 use std::fs;
+use std::io::Read;
 use std::path::Path;
+
+use flate2::read::GzDecoder;
 
 use crate::common::{Squall, exit_code, have, sandbox_alone_or_skip, skip};
 
+/// Events in a log of QEMU. Its last eight bytes are one event, a count of instructions, and two more.
+const QUIT: u8 = 0x0c;
+const INSTRUCTIONS: u8 = 0;
+
 /// The program, if an emulated machine can be started here.
-fn exact_or_skip() -> Option<Squall> {
+pub(crate) fn exact_or_skip() -> Option<Squall> {
     // The machine computes all the time, and others wait for answers in milliseconds.
     let squall = sandbox_alone_or_skip()?;
     let said = squall.run(&["doctor"]);
@@ -32,6 +39,12 @@ fn a_recorded_run_comes_again_with_the_same_bytes_and_never_another_one() {
     let folder = squall.latest();
     let history = read(&folder.join("history.jsonl"));
     assert!(history.len() > 1_000, "clients did something: {}", run.text());
+
+    // An order to quit would stand before the last instructions, and race with them in a replay.
+    let mut log = Vec::new();
+    let packed = read(&folder.join("exact/log.gz"));
+    GzDecoder::new(&packed[..]).read_to_end(&mut log).expect("the log is packed");
+    assert_ne!(log[log.len() - 8..][..2], [QUIT, INSTRUCTIONS]);
 
     let again = squall.run(&["replay", "latest", "--exact"]);
     assert_eq!(exit_code(&again), exit_code(&run), "{}", again.text());

@@ -1,12 +1,35 @@
 //! An archive that the kernel unpacks (linux/Documentation/driver-api/early-userspace/buffer-format.rst).
 
+use std::fs::Metadata;
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 const FOLDER: u32 = 0o040_000;
 const FILE: u32 = 0o100_000;
 const LINK: u32 = 0o120_000;
+
+/// What an archive says of a file beside its bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct About {
+    pub(super) mode: u32,
+    pub(super) user: u32,
+    pub(super) group: u32,
+    /// Its last change: compiled modules of Python name that of their source.
+    pub(super) time_s: u32,
+}
+
+impl About {
+    pub(super) fn of_root(mode: u32) -> About {
+        About { mode, user: 0, group: 0, time_s: 0 }
+    }
+
+    pub(super) fn of(data: &Metadata) -> About {
+        let time_s = u32::try_from(data.mtime()).unwrap_or_default();
+        About { mode: data.mode() & 0o7777, user: data.uid(), group: data.gid(), time_s }
+    }
+}
 
 /// Writes entries one after another. A folder comes before what is in it.
 pub(super) struct Writer<'a> {
@@ -19,33 +42,27 @@ impl<'a> Writer<'a> {
         Writer { out, number: 0 }
     }
 
-    pub(super) fn folder(&mut self, path: &Path, mode: u32) -> io::Result<()> {
-        self.entry(path.as_os_str().as_bytes(), FOLDER | mode, 0, b"")
+    pub(super) fn folder(&mut self, path: &Path, about: About) -> io::Result<()> {
+        self.entry(path, About { mode: FOLDER | about.mode, ..about }, b"")
     }
 
     pub(super) fn link(&mut self, path: &Path, target: &Path) -> io::Result<()> {
-        self.entry(path.as_os_str().as_bytes(), LINK | 0o777, 0, target.as_os_str().as_bytes())
+        self.entry(path, About::of_root(LINK | 0o777), target.as_os_str().as_bytes())
     }
 
-    /// A file with the time of its last change: compiled modules of Python name that of their source.
-    pub(super) fn file(
-        &mut self,
-        path: &Path,
-        mode: u32,
-        time_s: i64,
-        bytes: &[u8],
-    ) -> io::Result<()> {
-        let time_s = u32::try_from(time_s).unwrap_or_default();
-        self.entry(path.as_os_str().as_bytes(), FILE | mode, time_s, bytes)
+    pub(super) fn file(&mut self, path: &Path, about: About, bytes: &[u8]) -> io::Result<()> {
+        self.entry(path, About { mode: FILE | about.mode, ..about }, bytes)
     }
 
     /// Writes the entry that ends the archive.
     pub(super) fn end(mut self) -> io::Result<()> {
-        self.entry(b"TRAILER!!!", 0, 0, b"")?;
+        self.entry(Path::new("TRAILER!!!"), About::of_root(0), b"")?;
         self.out.flush()
     }
 
-    fn entry(&mut self, path: &[u8], mode: u32, time_s: u32, bytes: &[u8]) -> io::Result<()> {
+    fn entry(&mut self, path: &Path, about: About, bytes: &[u8]) -> io::Result<()> {
+        let About { mode, user, group, time_s } = about;
+        let path = path.as_os_str().as_bytes();
         let name = path.strip_prefix(b"/").unwrap_or(path);
         let too_long = || io::Error::other("a file of 4 GB or more does not fit into an archive");
         let size = u32::try_from(bytes.len()).map_err(|_| too_long())?;
@@ -53,7 +70,8 @@ impl<'a> Writer<'a> {
         let links = if mode & FOLDER == FOLDER { 2 } else { 1 };
         let name_size = u32::try_from(name.len() + 1).map_err(|_| too_long())?;
         // Number, mode, user, group, links, time, size, four numbers of devices, name, sum.
-        let fields = [self.number, mode, 0, 0, links, time_s, size, 0, 0, 0, 0, name_size, 0];
+        let fields =
+            [self.number, mode, user, group, links, time_s, size, 0, 0, 0, 0, name_size, 0];
         self.out.write_all(b"070701")?;
         for field in fields {
             write!(self.out, "{field:08X}")?;

@@ -11,11 +11,12 @@ mod libraries;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
+use self::cpio::About;
 use crate::exit::usage;
 
 /// Links that are followed on the way to one file.
@@ -28,12 +29,11 @@ const BYTES_MAX: u64 = 400 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Entry {
     Folder,
+    /// A folder whose owner and mode matter.
+    Owned(About),
     Link(PathBuf),
-    /// A file that is copied from here.
-    File {
-        from: PathBuf,
-        mode: u32,
-    },
+    /// A file that is copied from the same path here.
+    File(About),
     /// A file that is made.
     Made {
         bytes: Vec<u8>,
@@ -99,15 +99,15 @@ impl Image {
             if data.is_dir() {
                 self.entries.entry(next.clone()).or_insert(Entry::Folder);
             } else if data.is_file() && !self.entries.contains_key(&next) {
-                self.take(&next, &data)?;
+                self.take(&next, data.len(), About { user: 0, group: 0, ..About::of(&data) })?;
             }
             at = next;
         }
         Ok(at)
     }
 
-    fn take(&mut self, path: &Path, data: &fs::Metadata) -> Result<()> {
-        self.bytes += data.len();
+    fn take(&mut self, path: &Path, bytes: u64, about: About) -> Result<()> {
+        self.bytes += bytes;
         if self.bytes > BYTES_MAX {
             return Err(usage(
                 format!(
@@ -119,8 +119,7 @@ impl Image {
                 "leave out `--exact`, or name a smaller program with `--program`",
             ));
         }
-        let file = Entry::File { from: path.to_owned(), mode: data.permissions().mode() & 0o7777 };
-        self.entries.insert(path.to_owned(), file);
+        self.entries.insert(path.to_owned(), Entry::File(about));
         Ok(())
     }
 
@@ -155,6 +154,31 @@ impl Image {
             }
         }
         Ok(added)
+    }
+
+    /// Adds the root of another system as it is: with owners, and with links that mean other files
+    /// there than here.
+    ///
+    /// # Errors
+    /// If something in it cannot be read.
+    pub(super) fn add_root(&mut self, root: &Path) -> Result<()> {
+        let mut open = vec![self.add(root)?];
+        while let Some(path) = open.pop() {
+            let cannot_read = || format!("read {}", path.display());
+            let data = fs::symlink_metadata(&path).with_context(cannot_read)?;
+            if data.is_dir() {
+                for entry in fs::read_dir(&path).with_context(cannot_read)? {
+                    open.push(entry.with_context(cannot_read)?.path());
+                }
+                self.entries.insert(path, Entry::Owned(About::of(&data)));
+            } else if data.is_symlink() {
+                let target = fs::read_link(&path).with_context(cannot_read)?;
+                self.entries.insert(path, Entry::Link(target));
+            } else if data.is_file() {
+                self.take(&path, data.len(), About::of(&data))?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds a program with all that it needs: libraries, its interpreter, and the other files of its
@@ -220,7 +244,8 @@ impl Image {
             let what = match entry {
                 Entry::Folder => "folder".into(),
                 Entry::Link(target) => format!("-> {}", target.display()),
-                Entry::File { from, mode } => fs::metadata(from).map_or_else(
+                Entry::Owned(About { mode, user, group, .. }) => format!("{mode:o} {user}:{group}"),
+                Entry::File(About { mode, .. }) => fs::metadata(path).map_or_else(
                     |_| "gone".into(),
                     |data| {
                         format!("{mode:o} {} {}.{}", data.len(), data.mtime(), data.mtime_nsec())
@@ -249,12 +274,14 @@ impl Image {
                     let is_scratch =
                         ["/tmp", "/var/tmp", "/dev/shm"].map(Path::new).contains(&&**path);
                     let mode = if is_scratch { 0o1777 } else { 0o755 };
-                    archive.folder(path, mode)
+                    archive.folder(path, About::of_root(mode))
                 }
+                Entry::Owned(about) => archive.folder(path, *about),
                 Entry::Link(target) => archive.link(path, target),
-                Entry::File { from, mode } => fs::metadata(from)
-                    .and_then(|data| archive.file(path, *mode, data.mtime(), &fs::read(from)?)),
-                Entry::Made { bytes, mode } => archive.file(path, *mode, 0, bytes),
+                Entry::File(about) => {
+                    fs::read(path).and_then(|bytes| archive.file(path, *about, &bytes))
+                }
+                Entry::Made { bytes, mode } => archive.file(path, About::of_root(*mode), bytes),
             }
             .with_context(cannot)?;
         }
@@ -292,7 +319,7 @@ mod tests {
         assert_eq!(image.add(&root.join("s")).unwrap(), root.join("v2/store"));
         assert_eq!(image.entries[&root.join("now")], Entry::Link("v2".into()));
         assert_eq!(image.entries[&root.join("s")], Entry::Link(root.join("now/store")));
-        assert!(matches!(image.entries[&root.join("v2/store")], Entry::File { .. }));
+        assert!(matches!(image.entries[&root.join("v2/store")], Entry::File(_)));
         symlink("again", root.join("again")).unwrap();
         let why = image.add(&root.join("again")).unwrap_err().to_string();
         assert!(why.ends_with("links lead in a circle"), "{why}");
