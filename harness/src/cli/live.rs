@@ -12,7 +12,7 @@ use crate::exit::usage;
 use crate::plan::Plan;
 use crate::report::stdout;
 use crate::results::{RunFolder, results_error};
-use crate::run::live::open::{Ledger, OpenFaults};
+use crate::run::live::open::{Claim, Holder, Ledger, OpenFaults, clusters_with};
 use crate::run::live::{cluster_file, described};
 use crate::run::record::seal;
 use crate::supervise::{Signals, spawn_unblocked};
@@ -53,14 +53,16 @@ fn check_rate(plan: &Plan) -> Result<()> {
 pub(super) fn record(plan: &Plan, out: &Path) -> Result<RunFolder> {
     let settings = cluster_file(&plan.system)?;
     let nodes = &settings.cluster.nodes;
-    let ledger = Ledger::of(nodes)?;
     let refuse = |error: anyhow::Error| usage(format!("{error:#}"), "wait for its end");
-    let _claim = ledger.claim().map_err(refuse)?;
+    let _claim = Claim::of(nodes, Holder::Run).map_err(refuse)?;
+    drop(Claim::of(nodes, Holder::Worker).map_err(refuse)?);
     let signals = Signals::take()?;
-    if let Some(left) = ledger.left() {
+    for then in clusters_with(nodes)? {
+        let ledger = Ledger::of(&then)?;
+        let Some(left) = ledger.left() else { continue };
         stdout::note(&format!("{}; ending it now", said_of(&left)));
         ledger.adopt(&plan.system)?;
-        end(&signals, nodes)?;
+        end(&signals, &then)?;
     }
     let folder = RunFolder::create(out, plan.system.name(), plan.seed).map_err(results_error)?;
     let root = std::fs::canonicalize(folder.root()).context("find the run folder")?;

@@ -444,6 +444,11 @@ impl PlanArgs {
             Some(most) => self.rate.min(most),
             None => self.rate,
         };
+        if rate != self.rate && self.rate != workloads::Options::default().rate {
+            stdout::note(&format!(
+                "the cluster is asked {rate} times a second; `rate` in its file allows more"
+            ));
+        }
         let options = workloads::Options {
             clients: self.clients,
             clients_per_key: self.clients_per_key.min(self.clients),

@@ -222,6 +222,10 @@ fn a_fault_ends_whatever_ends_the_run() {
     killed.wait().expect("it was killed");
     std::thread::sleep(Duration::from_millis(200));
     assert_eq!(cluster.n_down(), 1);
+    // The file lists other nodes by now, in another order.
+    let down = *cluster.shared.down.lock().expect("no server panics").first().expect("one is down");
+    let other = *cluster.ports.iter().find(|port| **port != down).expect("one is up");
+    Cluster { shared: Arc::clone(&cluster.shared), ports: vec![other] }.describe(&squall, OUTAGE);
     let next = finish(start(&squall, &["--time", "2s", "--faults", "none"]));
     assert!(next.stderr.contains("has left open: `outage` of 127.0.0.1:"), "{}", next.text());
     assert_eq!((exit_code(&next), cluster.n_down()), (0, 0), "{}", next.text());
@@ -238,4 +242,29 @@ fn what_cannot_be_done_to_such_a_cluster_is_said_before_the_run() {
     let run = finish(start(&squall, &["--time", "2s"]));
     assert_eq!(exit_code(&run), 255);
     assert!(run.stdout.contains("127.0.0.1:9 does not answer"), "{}", run.text());
+}
+
+#[test]
+fn a_command_never_goes_on_after_the_process_that_would_end_its_fault() {
+    let (cluster, squall) = begin(false);
+    // `end` gives the command that hangs all the time that it needs to do harm.
+    let slow = "[fault.outage]\n\
+        start = 'touch begun; until [ -e ended ]; do sleep 0.05; done; bash ask down $IP $PORT'\n\
+        end = 'bash ask up $IP $PORT; touch ended; sleep 1; (sleep 1; touch server) &'\n";
+    cluster.describe(&squall, slow);
+    let run = start(&squall, &LONG);
+    squall.wait_for("its start", || squall.folder().join("begun").exists());
+    signal(worker(&squall), Signal::SIGKILL);
+    let run = finish(run);
+    assert_eq!(cluster.n_down(), 0, "{}", run.text());
+    squall.wait_for("what `end` has started", || squall.folder().join("server").exists());
+}
+
+#[test]
+fn a_command_that_fails_is_named_with_its_words() {
+    let (cluster, squall) = begin(false);
+    cluster.describe(&squall, "[fault.outage]\nstart = 'echo key refused >&2; false'\n");
+    let run = finish(start(&squall, &["--time", "5s"]));
+    assert_eq!(exit_code(&run), 3, "{}", run.text());
+    assert!(run.stdout.contains("refused"), "{}", run.text());
 }

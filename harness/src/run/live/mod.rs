@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use self::faults::Faults;
-use self::open::Ledger;
+use self::open::{Claim, Holder, Ledger};
 use super::client_thread::ClientThread;
 use super::crew::Crew;
 use super::faults::activity::Activity;
@@ -49,6 +49,7 @@ pub(crate) fn inside(folder: &Path) -> Result<i32> {
     let text = std::fs::read_to_string(folder.plan()).context("read the plan")?;
     let plan = Plan::from_json(&text).map_err(|error| anyhow!(error)).context("read the plan")?;
     crate::log::to_file(&folder.log())?;
+    let _claim = Claim::of(&cluster_file(&plan.system)?.cluster.nodes, Holder::Worker)?;
     let switch = StopSwitch::new();
     listen(switch.clone()).context("listen to the outside")?;
     let runtime = runtime()?;
@@ -62,6 +63,7 @@ pub(crate) fn inside(folder: &Path) -> Result<i32> {
 /// # Errors
 /// Names what is still open.
 pub(crate) fn end_open(nodes: &[String]) -> Result<i32> {
+    let _claim = Claim::of(nodes, Holder::Worker)?;
     let ledger = Ledger::of(nodes)?;
     let Some(left) = ledger.left() else { return Ok(0) };
     let settings = cluster_file(&left.system)?;

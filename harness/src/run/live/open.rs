@@ -10,6 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context, Result, anyhow};
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
+use squall_checker::sorting;
 
 use crate::results::stored;
 use crate::systems::SystemPlan;
@@ -36,10 +37,65 @@ pub(crate) struct Ledger {
     known: Mutex<Option<OpenFaults>>,
 }
 
-/// Keeps other runs away from the cluster until it is dropped.
+/// Keeps other runs away from some nodes until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Claim {
-    _lock: File,
+    _locks: Vec<File>,
+}
+
+/// The two processes of a run. Either may outlive the other.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Holder {
+    /// The one that a person has started.
+    Run,
+    /// The one that injects.
+    Worker,
+}
+
+impl Claim {
+    /// Makes sure that no other run uses one of these nodes.
+    ///
+    /// # Errors
+    /// If one does.
+    pub(crate) fn of(nodes: &[String], holder: Holder) -> Result<Claim> {
+        Claim::below(&folder()?, nodes, holder)
+    }
+
+    fn below(folder: &Path, nodes: &[String], holder: Holder) -> Result<Claim> {
+        let lock = |node: &String| {
+            let path = folder.join(format!("{}.{holder:?}.lock", &sha256_of(node)[..16]));
+            let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
+            let file = file.with_context(|| format!("open {}", path.display()))?;
+            flock(&file, FlockOperation::NonBlockingLockExclusive)
+                .map_err(|_| anyhow!("another run of Squall uses {node}"))?;
+            Ok(file)
+        };
+        Ok(Claim { _locks: sorting::set(nodes).into_iter().map(lock).collect::<Result<_>>()? })
+    }
+}
+
+/// The nodes of each cluster that has a fault open and shares one of these: the file may list other
+/// nodes today.
+///
+/// # Errors
+/// If the lists of open faults cannot be read.
+pub(crate) fn clusters_with(nodes: &[String]) -> Result<Vec<Vec<String>>> {
+    clusters_below(&folder()?, nodes)
+}
+
+fn clusters_below(folder: &Path, nodes: &[String]) -> Result<Vec<Vec<String>>> {
+    let mut clusters = Vec::new();
+    for entry in std::fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))? {
+        let path = entry.with_context(|| format!("read {}", folder.display()))?.path();
+        let is_list = path.extension().is_some_and(|end| end == "json");
+        // Whoever uses that cluster is told of a file that cannot be read.
+        let open: Option<OpenFaults> = is_list.then(|| stored::read(&path, FORMAT).ok()?).flatten();
+        let Some(SystemPlan::ClusterFile(then)) = open.map(|open| open.system) else { continue };
+        if then.cluster.nodes.iter().any(|node| nodes.contains(node)) {
+            clusters.push(then.cluster.nodes);
+        }
+    }
+    Ok(clusters)
 }
 
 impl Ledger {
@@ -59,19 +115,6 @@ impl Ledger {
         let known = stored::read(&path, FORMAT);
         let known = known.with_context(|| format!("read {}", path.display()))?;
         Ok(Ledger { path, known: Mutex::new(known) })
-    }
-
-    /// Makes sure that no other run uses the cluster.
-    ///
-    /// # Errors
-    /// If one does.
-    pub(crate) fn claim(&self) -> Result<Claim> {
-        let path = self.path.with_extension("lock");
-        let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
-        let file = file.with_context(|| format!("open {}", path.display()))?;
-        flock(&file, FlockOperation::NonBlockingLockExclusive)
-            .map_err(|_| anyhow!("another run of Squall uses this cluster"))?;
-        Ok(Claim { _lock: file })
     }
 
     /// What is open, if anything is.
@@ -97,7 +140,7 @@ impl Ledger {
     }
 
     /// Lets the commands of a newer cluster file end what is open, if it defines all of it: somebody may
-    /// have mended them.
+    /// have mended them. The nodes stay as they were listed then, as faults name them by their places.
     ///
     /// # Errors
     /// If that cannot be written.
@@ -105,9 +148,14 @@ impl Ledger {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let kinds = system.settings().own_kinds();
         let is_defined = |(name, _): &(String, String)| kinds.iter().any(|kind| kind.name == name);
-        match known.as_mut() {
-            Some(open) if open.open.iter().all(is_defined) => open.system = system.clone(),
-            _ => return Ok(()),
+        let Some(open) = known.as_mut().filter(|open| open.open.iter().all(is_defined)) else {
+            return Ok(());
+        };
+        if let (SystemPlan::ClusterFile(then), SystemPlan::ClusterFile(now)) =
+            (&mut open.system, system)
+        {
+            then.cluster.fault.clone_from(&now.cluster.fault);
+            then.files.clone_from(&now.files);
         }
         self.write(known.as_ref())
     }
@@ -196,7 +244,15 @@ mod tests {
             }
             _ => unreachable!("it was one"),
         };
-        again.adopt(&mended).unwrap();
+        let mut reordered = mended.clone();
+        if let SystemPlan::ClusterFile(settings) = &mut reordered {
+            settings.cluster.nodes.insert(0, "127.0.0.1:2".into());
+        }
+        again.adopt(&reordered).unwrap();
+        let with =
+            |nodes: [&str; 2]| clusters_below(folder.path(), &nodes.map(String::from)).unwrap();
+        assert_eq!(with(["c:1", "127.0.0.1:1"]), [["127.0.0.1:1"]]);
+        assert!(with(["c:1", "d:1"]).is_empty());
         assert_eq!(ledger(&["a:1", "b:1"]).left().unwrap().system, mended);
         again.end(&faults[1]).unwrap();
         assert_eq!(ledger(&["a:1", "b:1"]).left(), None);
@@ -205,10 +261,12 @@ mod tests {
     #[test]
     fn two_runs_never_use_a_cluster_at_once() {
         let folder = tempfile::tempdir().unwrap();
-        let ledger = || Ledger::below(folder.path(), &["a:1".into()]).unwrap();
-        let claim = ledger().claim().unwrap();
-        assert!(ledger().claim().unwrap_err().to_string().contains("another run"));
+        let of =
+            |nodes: [&str; 2]| Claim::below(folder.path(), &nodes.map(String::from), Holder::Run);
+        let claim = of(["a:1", "b:1"]).unwrap();
+        assert!(of(["c:1", "b:1"]).unwrap_err().to_string().contains("another run"));
+        of(["c:1", "d:1"]).unwrap();
         drop(claim);
-        ledger().claim().unwrap();
+        of(["c:1", "b:1"]).unwrap();
     }
 }

@@ -5,14 +5,17 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read, Seek};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use rustix::fs::{MemfdFlags, memfd_create};
 use squall_nemeses::patience::Patience;
+use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::format::{Question, Variables};
@@ -133,35 +136,71 @@ pub(super) async fn run(
     (path, files): (&str, &Path),
     bound: Duration,
 ) -> Result<String, No> {
-    let mut shell = Command::from(user::shell(command));
-    shell
-        .env_clear()
-        .envs(variables.environment(path))
-        .current_dir(files)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .process_group(0)
-        .kill_on_drop(true);
-    let child =
-        shell.spawn().map_err(|error| No::Said(format!("cannot start a shell: {error}")))?;
+    let mut shell = shell(command, variables, (path, files));
+    shell.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let child = shell.spawn().map_err(cannot_start)?;
     let group = child.id();
     let limit = Patience::with(bound, group);
     let ended = within(&limit, child.wait_with_output()).await;
     // What it left behind would hold its pipes, and answer nobody.
     user::kill_group(group);
-    let output = match ended {
-        None => {
-            return Err(No::Late(format!(
-                "`{}` does not end within {} s",
-                first_line(command),
-                bound.as_secs()
-            )));
-        }
-        Some(output) => {
-            output.map_err(|error| No::Late(format!("cannot wait for a shell: {error}")))?
-        }
-    };
+    answer(command, bound, ended)
+}
+
+/// Stands before a shell line. It kills all that the line has started if its input ends without a
+/// word, which happens when Squall dies.
+const LEASH: &str =
+    "exec 3<&0 </dev/null; ( (read -r _ <&3 || kill -KILL 0) >/dev/null 2>&1 & ); exec 3<&-; ";
+
+/// Runs a shell line that changes the cluster. It never goes on after Squall has given it up or has
+/// died. Once it has ended, what it has left in the background stays: that may be a server.
+///
+/// # Errors
+/// Those of [`run`].
+pub(super) async fn act(
+    command: &str,
+    variables: &Variables,
+    places: (&str, &Path),
+    bound: Duration,
+) -> Result<String, No> {
+    // Not a pipe, which a server would keep open.
+    let said =
+        memfd_create("said", MemfdFlags::CLOEXEC).map_err(|error| cannot_start(error.into()));
+    let mut said = File::from(said?);
+    let share = || said.try_clone().map_err(cannot_start);
+    let mut shell = shell(&format!("{LEASH}{command}"), variables, places);
+    shell.stdin(Stdio::piped()).stdout(share()?).stderr(share()?);
+    let mut child = shell.spawn().map_err(cannot_start)?;
+    let (group, leash) = (child.id(), child.stdin.take());
+    let ended = within(&Patience::with(bound, group), child.wait()).await;
+    match leash.filter(|_| ended.is_some()) {
+        // Whoever does not hear it is gone.
+        Some(mut leash) => drop(leash.write_all(b"\n").await),
+        None => user::kill_group(group),
+    }
+    let mut stderr = Vec::new();
+    // Without its words, its status says enough.
+    let _ = said.rewind().and_then(|()| said.read_to_end(&mut stderr));
+    let output = |status| Output { status, stdout: Vec::new(), stderr };
+    answer(command, bound, ended.map(|status| status.map(output)))
+}
+
+fn shell(line: &str, variables: &Variables, (path, files): (&str, &Path)) -> Command {
+    let mut shell = Command::from(user::shell(line));
+    shell.env_clear().envs(variables.environment(path)).current_dir(files);
+    shell.process_group(0).kill_on_drop(true);
+    shell
+}
+
+fn cannot_start(error: io::Error) -> No {
+    No::Said(format!("cannot start a shell: {error}"))
+}
+
+/// What a command has printed, or why it has failed; `ended` is `None` if it took too long.
+fn answer(command: &str, bound: Duration, ended: Option<io::Result<Output>>) -> Result<String, No> {
+    let late = || format!("`{}` does not end within {} s", first_line(command), bound.as_secs());
+    let output = ended.ok_or_else(|| No::Late(late()))?;
+    let output = output.map_err(|error| No::Late(format!("cannot wait for a shell: {error}")))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }

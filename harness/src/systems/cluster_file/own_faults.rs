@@ -126,8 +126,10 @@ impl OwnFaults {
             Step::Begin => ("start", Some(&fault.start)),
             Step::End => ("end", fault.end.as_ref()),
         };
+        let variables = self.variables.get(node).ok_or_else(|| format!("unknown node {node}"))?;
+        let places = (&*self.path, &*self.files);
         if let Some(line) = line {
-            let ran = self.run(line, node, COMMAND_BOUND).await;
+            let ran = asker::act(line, variables, places, COMMAND_BOUND).await;
             ran.map_err(|why| format!("`{field}` of `fault.{name}`: {why}"))?;
         }
         let Some(check) = &fault.check else { return Ok(format!("`{field}` ended with 0")) };
@@ -137,7 +139,7 @@ impl OwnFaults {
         };
         let began = Instant::now();
         loop {
-            let looked = self.run(check, node, CHECK_BOUND).await;
+            let looked = asker::run(check, variables, places, CHECK_BOUND).await.map(drop);
             match looked {
                 Ok(()) if wanted => return Ok("`check` finds all well again".into()),
                 Err(why) if !wanted => return Ok(format!("`check`: {why}")),
@@ -156,12 +158,6 @@ impl OwnFaults {
                 Ok(()) | Err(_) => tokio::time::sleep(PAUSE).await,
             }
         }
-    }
-
-    async fn run(&self, line: &str, node: &str, bound: Duration) -> Result<(), String> {
-        let variables = self.variables.get(node).ok_or_else(|| format!("unknown node {node}"))?;
-        let ran = asker::run(line, variables, (&self.path, &self.files), bound).await;
-        ran.map(drop).map_err(|why| why.to_string())
     }
 
     /// The variables of a fault that hits no node by itself.
