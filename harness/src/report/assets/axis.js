@@ -209,7 +209,7 @@ function go(from, to) {
 const move = (part) => go(...[view.from, view.to].map((at) => at + (view.to - view.from) * part));
 const zoom = (factor, middle = (view.from + view.to) / 2) => (
   go(middle - (middle - view.from) * factor, middle + (view.to - middle) * factor));
-const did = (i) => (ops.told ? ops.told[i] : `, ${axis.functions[Math.floor(ops.kind[i] / 6)]}`);
+const did = (i) => (ops.told?.[i] || `, ${axis.functions[Math.floor(ops.kind[i] / 6)]}`);
 const describe = (i) => `operation ${ops.number[i]}: client ${axis.clients[ops.client[i]]}${
   did(i)}, ${OUTCOMES[ops.outcome[i]]} after about ${lasted(took(i))}, invoked at ${
   seconds(ops.at[i], 6)}`;

@@ -35,7 +35,7 @@ pub(super) fn pack(rows: &[Row], n_clients: usize, told: &str) -> Packed {
     columns.extend(told.as_bytes());
     // The columns are nearly random: more effort saves a hundredth and takes ten times as long. Words
     // are worth it.
-    let effort = Compression::new(if told.is_empty() { 1 } else { 9 });
+    let effort = Compression::new(if rows.len() > 4 * super::TOLD_MAX { 1 } else { 6 });
     let mut packer = ZlibEncoder::new(Vec::with_capacity(columns.len() / 3), effort);
     packer.write_all(&columns).expect("memory takes everything");
     let packed = packer.finish().expect("memory takes everything");

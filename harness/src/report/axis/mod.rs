@@ -35,8 +35,9 @@ const GAP_PX: u32 = 5;
 const PARTS: usize = 240;
 /// Around a violation or the edge of a fault, nothing is left out.
 const TELLING_NS: u64 = 2_000_000_000;
-/// So many operations are told in words. Of more, the words would take more room than all else.
-const TOLD_MAX: usize = 12_000;
+/// So many operations are told in words: all of a usual run. Of more, the words would take more room
+/// than all else.
+const TOLD_MAX: usize = 16_000;
 /// Longest words about an operation, in characters.
 const TOLD_CHARS_MAX: usize = 60;
 /// Longest text of a bar or its tip, in characters.
@@ -147,7 +148,7 @@ pub(super) struct Axis {
     n_nodes: usize,
     #[serde(skip)]
     rows: Rows,
-    /// A line about each row: where, on what, and what it did; empty if there are too many.
+    /// A line about each row: where, on what, and what it did; empty for those that are not told.
     #[serde(skip)]
     told: String,
 }
@@ -191,7 +192,10 @@ impl Axis {
             rows: Rows::of(history, &order, origin_ns, &nodes, &telling(sources)),
             told: String::new(),
         };
-        axis.told = axis.rows.told(history);
+        let edges = sources.timeline.injections.iter().filter_map(|injection| injection.applied_ns);
+        let mut moments_ns: Vec<u64> = sources.broken.iter().map(|broken| broken.to_ns).collect();
+        moments_ns.extend(edges.filter(|_| sources.broken.is_empty()));
+        axis.told = axis.rows.told(history, moments_ns.into_iter().map(|ns| axis.us(ns)).collect());
         for operation in &history.operations {
             let part = axis.part(axis.us(operation.invoked_ns));
             axis.counts[part][operation.outcome as usize] += 1;

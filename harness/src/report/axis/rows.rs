@@ -98,12 +98,21 @@ impl Rows {
         rows
     }
 
-    /// What each operation did, a line each, if there are few enough.
-    pub(super) fn told(&self, history: &History) -> String {
-        if self.rows.len() > TOLD_MAX {
-            return String::new();
-        }
+    /// What each operation did, a line each. Of too many, those nearest to these moments.
+    pub(super) fn told(&self, history: &History, mut moments_us: Vec<u64>) -> String {
+        moments_us.sort_unstable();
+        let away_us = |row: &Row| {
+            let next = moments_us.partition_point(|at_us| *at_us < row.at_us);
+            let around = moments_us[next.saturating_sub(1)..].iter().take(2);
+            around.map(|at_us| at_us.abs_diff(row.at_us)).min().unwrap_or(row.at_us)
+        };
+        let mut distances: Vec<u64> = self.rows.iter().map(away_us).collect();
+        distances.sort_unstable();
+        let too_far_us = distances.get(TOLD_MAX).copied().unwrap_or(u64::MAX);
         let line = |row: &Row| {
+            if away_us(row) >= too_far_us {
+                return String::new();
+            }
             let operation = &history.operations[row.place as usize];
             let node = history.node(operation).map(|node| format!(" at {node}"));
             let key = history.key(operation).map(|key| format!(", {key}"));
@@ -281,6 +290,22 @@ mod tests {
         let weighed: usize =
             sample.rows.iter().map(|row| sample.weights[usize::from(row.is_usual)] as usize).sum();
         assert!(weighed.abs_diff(100_000) < sample.weights[1] as usize, "{weighed}");
+    }
+
+    #[test]
+    fn of_too_many_operations_those_around_a_violation_are_told() {
+        let line = r#"{"time":1,"type":"invoke","process":0,"f":"write","key":"k","value":7}"#;
+        let history = History::read(format!("{line}\n").as_bytes()).unwrap();
+        let told = |n_rows: u32| {
+            let rows = (0..n_rows).map(|place| Row { place: 0, ..row(place, Outcome::Ok) });
+            let told =
+                Rows { rows: rows.collect(), ..Rows::default() }.told(&history, vec![9_000_000]);
+            told.split('\n').map(|line| line.contains("k: write")).collect::<Vec<bool>>()
+        };
+        assert_eq!(told(15_000), [true; 15_000]);
+        let of_many = told(100_000);
+        assert!(of_many[90_000] && of_many[83_000] && !of_many[80_000]);
+        assert!(of_many.iter().filter(|is_told| **is_told).count() <= TOLD_MAX);
     }
 
     #[test]
