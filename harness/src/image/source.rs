@@ -60,7 +60,9 @@ fn find(cache: &Cache, word: &str, beside: &Path) -> Result<Unpacked> {
         Err(usage("this file is missing", "write one by `docker save NAME -o FILE.tar`"))
     };
     opened.map_err(|error| {
-        let hint = error.downcast_ref::<UsageError>().map(UsageError::hint).unwrap_or_default();
+        let hint = error.downcast_ref::<UsageError>().map(UsageError::hint);
+        let hint = hint
+            .unwrap_or("build or pull it again, and save it anew: `docker save NAME -o FILE.tar`");
         usage(format!("image {word}: {error:#}"), hint.to_owned())
     })
 }
@@ -112,7 +114,7 @@ fn of_file(cache: &Cache, name: &str, path: &Path) -> Result<Unpacked> {
 }
 
 fn of_engine(cache: &Cache, name: &str) -> Result<Unpacked> {
-    let mut refusal = None;
+    let (mut first, mut refusals) = (None, Vec::new());
     for engine in ENGINES {
         let asked = ask(engine, &["image", "inspect", "--format", "{{.Id}}", name]);
         let id = match asked {
@@ -120,11 +122,15 @@ fn of_engine(cache: &Cache, name: &str) -> Result<Unpacked> {
             // The other one may know it.
             Err(Refusal::Missing) => continue,
             Err(Refusal::Said(why)) => {
-                refusal.get_or_insert((engine, why));
+                first.get_or_insert(engine);
+                refusals.push(format!("{engine} does not hand it out: {why}"));
                 continue;
             }
         };
-        let key = hex(&Sha256::digest(id.trim().trim_start_matches("sha256:")));
+        // The same image from a file has this key, too.
+        let id = id.trim().trim_start_matches("sha256:");
+        let is_hash = id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let key = if is_hash { id.to_owned() } else { hex(&Sha256::digest(id)) };
         return cache.image(&key, 0, |folder, room| {
             announce(&format!("taking the image {name} out of {engine}"));
             let saved = folder.join(SAVED);
@@ -136,9 +142,9 @@ fn of_engine(cache: &Cache, name: &str) -> Result<Unpacked> {
             unpack_saved(name, &saved, folder, room)
         });
     }
-    Err(match refusal {
-        Some((engine, why)) => usage(
-            format!("{engine} does not hand it out: {why}"),
+    Err(match first {
+        Some(engine) => usage(
+            refusals.join("; "),
             format!(
                 "`{engine} images` lists those that are here; a file of `docker save` works, too"
             ),

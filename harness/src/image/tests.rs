@@ -114,6 +114,28 @@ fn config() -> Value {
     })
 }
 
+#[test]
+fn the_cache_removes_only_its_own_and_only_for_what_may_fit() {
+    let place = Place::with_cache_of(40_000);
+    let save_one = |name: &str, bytes: usize| {
+        let files = layer(&[("file", 0o4755, 0, Bytes(&vec![1; bytes]))]);
+        save(&place.at(name), &[files], machine(), &json!({}), <[u8]>::to_vec);
+    };
+    std::fs::create_dir_all(place.at("cache/holiday")).unwrap();
+    std::fs::create_dir_all(place.at("cache/draft.new")).unwrap();
+    save_one("first.tar", 25_000);
+    let first = place.find("first.tar").unwrap().folder;
+    assert_eq!(first.metadata().unwrap().mode() & 0o077, 0, "others do not reach its programs");
+    cache::forget_all_in(&place.at("cache"));
+    save_one("large.tar", 50_000);
+    assert!(place.find("large.tar").unwrap_err().to_string().contains("larger"));
+    assert!(first.is_dir());
+    save_one("second.tar", 26_000);
+    place.find("second.tar").unwrap();
+    assert!(!first.exists());
+    assert!(place.at("cache/holiday").is_dir() && place.at("cache/draft.new").is_dir());
+}
+
 /// Every path of an image, with what it is.
 fn files(root: &Path) -> BTreeMap<String, String> {
     let (mut found, mut left) = (BTreeMap::new(), vec![root.to_owned()]);

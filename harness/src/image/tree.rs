@@ -81,7 +81,13 @@ impl Tree {
             done.push(name);
             folder = match self.folder(&done) {
                 Err(Errno::NOENT) => {
-                    rustix::fs::mkdirat(&folder, name, Mode::from_raw_mode(0o755))?;
+                    match rustix::fs::mkdirat(&folder, name, Mode::from_raw_mode(0o755)) {
+                        Err(Errno::EXIST) => {
+                            let why = format!("/{} is a link that leads nowhere", done.display());
+                            return Err(io::Error::new(io::ErrorKind::NotFound, why));
+                        }
+                        made => made?,
+                    }
                     self.folder(&done)?
                 }
                 found => found?,

@@ -65,9 +65,10 @@ impl Before {
     fn changed(&self, written: &Path, before: &Files) -> BTreeMap<String, u64> {
         let mut folders = BTreeMap::new();
         for (path, hash) in files_in(written) {
+            let is_of_java = path.to_string_lossy().starts_with(OF_JAVA);
             // A file whose owner was changed is there as a copy.
             let is_as_first = || sha256(&self.first_files.join(&path)).is_ok_and(|it| it == hash);
-            if before.get(&path) == Some(&hash) || path.starts_with(OF_JAVA) || is_as_first() {
+            if before.get(&path) == Some(&hash) || is_of_java || is_as_first() {
                 continue;
             }
             let folder = Path::new("/").join(path.parent().unwrap_or(Path::new("")));
@@ -95,4 +96,21 @@ fn files_in(root: &Path) -> Files {
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_java_machine_notes_of_itself_is_not_data() {
+        let written = tempfile::tempdir().unwrap();
+        for folder in ["tmp/hsperfdata_root", "tmp/store"] {
+            fs::create_dir_all(written.path().join(folder)).unwrap();
+            fs::write(written.path().join(folder).join("7"), "x").unwrap();
+        }
+        let before = Before { nodes: Vec::new(), first_files: written.path().join("image") };
+        let changed = before.changed(written.path(), &Files::new());
+        assert_eq!(Vec::from_iter(changed.into_keys()), [format!("{OUT_OF_REACH}/tmp/store")]);
+    }
 }

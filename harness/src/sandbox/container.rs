@@ -147,6 +147,8 @@ impl Container {
             "put what the node writes above the image; the folder for results must not lie on an overlay itself",
         )?;
         let tree = Tree::open(&root, true)?;
+        // First, so that they begin with files of the image alone.
+        self.bind_volumes(&tree)?;
         for path in ["/proc", "/dev", "/sys"] {
             mount_bind_recursive(path, at(&tree.make_all(inside(path))?))
                 .with_context(|| format!("bind {path}"))?;
@@ -167,7 +169,10 @@ impl Container {
             let to = tree.make_all(&inside(SHARED).join(name))?;
             mount_bind(from, at(&to)).with_context(|| format!("bind {}", from.display()))?;
         }
-        self.bind_volumes(&tree, is_new)
+        if is_new {
+            fs::write(&self.begun, "").context("note that the data folders are there")?;
+        }
+        Ok(())
     }
 
     /// A file system of its own on `/run`, where stale locks and sockets of a killed process would
@@ -184,12 +189,15 @@ impl Container {
         Ok(())
     }
 
-    fn bind_volumes(&self, tree: &Tree, is_new: bool) -> Result<()> {
+    /// A data folder that is missing begins with what the image has there: an upgrade may bring one.
+    fn bind_volumes(&self, tree: &Tree) -> Result<()> {
+        let mut is_filled = false;
         for volume in &self.volumes {
             let name = inside(volume);
             let held = self.data.join(name);
             let shown = tree.make_all(name)?;
-            if is_new {
+            if !held.exists() {
+                is_filled = true;
                 fs::create_dir_all(&held).with_context(|| format!("make {}", held.display()))?;
                 copy(&at(&shown), &held)
                     .with_context(|| format!("copy what the image has in {}", volume.display()))?;
@@ -197,9 +205,8 @@ impl Container {
             mount_bind(&held, at(&shown))
                 .with_context(|| format!("bind the data folder {}", volume.display()))?;
         }
-        if is_new {
+        if is_filled {
             sync_tree(&self.data).context("make the first data durable")?;
-            fs::write(&self.begun, "").context("note that the data folders are there")?;
         }
         Ok(())
     }
@@ -223,6 +230,9 @@ impl Container {
         };
         command.envs(std::env::vars_os().filter(own));
         let error = command.exec();
+        if error.kind() == std::io::ErrorKind::NotFound && Path::new(program).is_file() {
+            bail!("start `{program}`: the image lacks the interpreter or the loader that it names");
+        }
         Err(error).with_context(|| format!("start `{program}` of the image"))
     }
 }

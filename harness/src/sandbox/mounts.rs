@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use rustix::fs::CWD;
+use rustix::io::Errno;
 use rustix::mount::{self, MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags};
 use squall_checker::sorting;
 
@@ -81,7 +82,7 @@ pub(super) fn build(tree: &Tree<'_>) -> Result<()> {
         MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC,
         None,
     )
-    .context("mount a fresh /proc")?;
+    .context("mount a fresh /proc (`squall doctor` names what this needs)")?;
     if tree.bare_devices {
         attach_devices(&devices)?;
     }
@@ -108,7 +109,7 @@ pub(super) fn build(tree: &Tree<'_>) -> Result<()> {
     // The writable folder may lie in one of them.
     for (path, detached) in &folders {
         attach_folder(detached, path)?;
-        set_read_only(path, true, false)?;
+        set_read_only(path, true, true)?;
     }
     attach_folder(&folder, tree.writable)?;
     set_read_only(tree.writable, false, false)?;
@@ -191,8 +192,13 @@ fn covered(path: &Path) -> bool {
 }
 
 fn detach(path: &Path) -> Result<OwnedFd> {
-    mount::open_tree(CWD, path, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)
-        .with_context(|| format!("clone the mount of {}", path.display()))
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+    let cloned = match mount::open_tree(CWD, path, flags) {
+        // A user namespace may not uncover what mounts of the host hide (mount_namespaces(7)).
+        Err(Errno::INVAL) => mount::open_tree(CWD, path, flags | OpenTreeFlags::AT_RECURSIVE),
+        cloned => cloned,
+    };
+    cloned.with_context(|| format!("clone the mount of {}", path.display()))
 }
 
 fn attach(tree: &OwnedFd, path: &Path) -> Result<()> {

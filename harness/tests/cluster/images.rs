@@ -10,12 +10,17 @@ use serde_json::{Value, json};
 use crate::common::images::Part::{File, Folder};
 use crate::common::images::{layer, machine, save};
 use crate::common::{Said, Squall, disks_or_skip, exit_code, finish, have, skip};
+use crate::exact::exact_or_skip;
 
 const CLUSTER: &str = "image = \"store.tar\"\nport = 8080\n[http]\nread = \"GET /$KEY\"\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n";
 
 /// The program, in a folder with the image `store.tar` and the cluster file `store.toml`.
 fn begin() -> Option<Squall> {
-    let squall = disks_or_skip()?;
+    begin_with(disks_or_skip)
+}
+
+fn begin_with(program: fn() -> Option<Squall>) -> Option<Squall> {
+    let squall = program()?;
     if !squall.run(&["__probe", "other-users"]).stdout.contains("\"works\"") {
         skip("the image needs several users; `squall doctor` says what to install");
         return None;
@@ -36,7 +41,7 @@ fn begin() -> Option<Squall> {
         ("etc/passwd", 0o644, 0, File(b"root:x:0:0:root:/root:/bin/sh\n")),
     ]);
     let config = json!({
-        "Entrypoint": ["/store"], "Cmd": ["/data"], "Volumes": { "/data": {} },
+        "Entrypoint": ["/store"], "Cmd": ["/data"], "Volumes": { "/../data": {}, "/run": {}, "/": {} },
         "ExposedPorts": { "8080/tcp": {} },
     });
     save(&squall.folder().join("store.tar"), &[files], machine(), &config, <[u8]>::to_vec);
@@ -70,6 +75,18 @@ fn an_image_that_gives_its_data_to_another_user_survives_power_failures() {
     let log = fs::read_to_string(node.join("log.txt")).expect("a node has a log");
     assert!(log.contains("user 999 serves /data"), "{log}");
     assert_eq!(fs::read(node.join("data/data/first")).expect("the image has it there"), b"1");
+}
+
+#[test]
+fn a_run_of_an_image_comes_again_with_the_same_bytes() {
+    let Some(squall) = begin_with(exact_or_skip) else { return };
+    let words = ["--exact", "--nodes=1", "--time=2s", "--faults=none", "--seed=3"];
+    let said = run(&squall, &[&["run", "store.toml"][..], &words].concat());
+    assert!([0, 3].contains(&exit_code(&said)), "{}", said.text());
+    let log = fs::read_to_string(squall.latest().join("nodes/n1/log.txt")).expect("a log");
+    assert!(log.contains("user 999 serves /data"), "{log}");
+    let again = run(&squall, &["replay", "latest", "--exact"]);
+    assert!(again.stdout.contains("the same bytes again"), "{}", again.text());
 }
 
 #[test]

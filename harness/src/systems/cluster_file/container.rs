@@ -59,7 +59,7 @@ impl ClusterFile {
                     "`data`: `{shown}` is not a whole path, as `/var/lib/store` is"
                 ));
             }
-            if folder.parent().is_none() || NOT_FOR_DATA.iter().any(|it| folder.starts_with(it)) {
+            if for_data(folder).is_none() {
                 return Err(format!("`data`: `{shown}` cannot be a folder for data"));
             }
         }
@@ -115,8 +115,26 @@ impl Settings {
         if program.contains('$') || folders.iter().any(|it| unpacked.has(&it.join(&program))) {
             return Ok(Some(words));
         }
-        Err((format!("it has no program `{program}`"), "correct the first word of `run`".into()))
+        let hint = match run.trim().is_empty() {
+            true => "say what a node runs: `run = \"PROGRAM …\"`",
+            false => "correct the first word of `run`",
+        };
+        Err((format!("it has no program `{program}`"), hint.into()))
     }
+}
+
+/// A folder of an image as a whole path without `..`; `None` if it cannot hold data.
+fn for_data(folder: &Path) -> Option<PathBuf> {
+    let mut whole = PathBuf::from("/");
+    for part in folder.components() {
+        match part {
+            Component::Normal(name) => whole.push(name),
+            Component::ParentDir => drop(whole.pop()),
+            _ => {}
+        }
+    }
+    let is_of_machine = NOT_FOR_DATA.iter().any(|it| whole.starts_with(it));
+    (whole.parent().is_some() && !is_of_machine).then_some(whole)
 }
 
 fn path_of(unpacked: &Unpacked) -> String {
@@ -179,8 +197,8 @@ impl Described {
                 words.filled(|text| all.fill(text))
             }
         };
-        let mut volumes: Vec<PathBuf> =
-            config.volumes.iter().chain(&self.settings.cluster.data).cloned().collect();
+        let volumes = config.volumes.iter().chain(&self.settings.cluster.data);
+        let mut volumes: Vec<PathBuf> = volumes.filter_map(|volume| for_data(volume)).collect();
         // One may lie in another, which then comes first.
         volumes.sort();
         volumes.dedup();
