@@ -11,8 +11,8 @@ use super::{Judgement, Promised, Traces, judge_promised, judge_with, strangers};
 use crate::history::History;
 use crate::history::formats::Order;
 use crate::history::formats::interpret::{
-    Elements, Interpretation, Interpretations, Nulls, Unwritten, initial_flag, only_read_counters,
-    returned_elements, with_count, with_first_writes, with_initial,
+    Elements, Interpretation, Interpretations, Nulls, Unwritten, initial_flag, returned_elements,
+    with_count, with_first_writes, with_initial,
 };
 use crate::history::operation::{Function, KeyId, Operation, Outcome};
 use crate::history::values::ValueId;
@@ -161,7 +161,13 @@ fn judge_one(
     }
     let judged = |history: &History| judge_elements(history, traces, judging, promised, all);
     if judging.model.is_some_and(|model| model.noun() == ModelChoice::Counter.noun()) {
-        return judged(only_read_counters(history).as_ref().unwrap_or(history));
+        // A counter that is only read keeps its first number, as a register does.
+        let only_reads = history.operations.iter().all(|operation| operation.f == Function::Read);
+        if only_reads && history.initial.is_some() {
+            let as_register = Judging { model: Some(ModelChoice::Register), ..*judging };
+            return judge_promised(history, traces, &as_register, promised);
+        }
+        return judged(history);
     }
     match returned_elements(history) {
         None | Some((Elements::Asked, _)) => judged(history),

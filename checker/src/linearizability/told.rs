@@ -5,7 +5,7 @@ use super::Options;
 use super::general::{ModelResult, check_model_of};
 use crate::history::History;
 use crate::history::operation::{Function, Operation};
-use crate::model::{Call, Lists, ModelChoice, ReturningCounter, appends, returns_a_number};
+use crate::model::{Call, Echoes, Lists, ModelChoice, ReturningCounter, appends, returns_a_number};
 use crate::verdict::Verdict;
 
 /// The results for such a history; `None` if the model knows all that it says.
@@ -33,7 +33,7 @@ pub(crate) fn has_lists(history: &History) -> bool {
 
 /// Whether an addition to a counter returned a number that is not just its argument again.
 pub(super) fn returns_numbers(history: &History) -> bool {
-    any(history, returns_a_number)
+    any(history, returns_a_number) || !Echoes::among(history, [].iter()).numbered().is_empty()
 }
 
 /// The numbers are those after the additions or those before them, one of them throughout. Only

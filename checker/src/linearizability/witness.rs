@@ -44,6 +44,8 @@ pub struct Witness {
     /// compared times apart.
     digits: usize,
     clock_error_ns: u64,
+    /// The functions of a counter whose answers are its numbers, also where they equal the argument.
+    numbered: Vec<&'static str>,
 }
 
 /// One operation of a witness, with its names and values as they came.
@@ -162,7 +164,16 @@ impl Witness {
             because: words.because(&certificate),
             digits,
             clock_error_ns: history.clock_error_ns(),
+            numbered: Vec::new(),
         })
+    }
+
+    /// Whether an addition returned a number that looks like an echo of its argument.
+    fn looks_like_echo(&self, operation: &WitnessOperation) -> bool {
+        self.numbered.contains(&operation.f.as_str())
+            && operation.outcome == Outcome::Ok
+            && operation.folded == 0
+            && operation.asked.as_ref() == Some(&operation.value)
     }
 
     /// Whether it is known that no fewer operations show it. One operation contradicts all others

@@ -25,7 +25,8 @@ const ADDITIONS: [&str; 5] = ["add", "inc", "dec", "increment", "decrement"];
 
 /// Which answers only repeat their argument, as many recorders do. If one answer of a function is
 /// another number, all of its answers are numbers of the store's. Squall's own recorder repeats the
-/// argument wherever a client names no number.
+/// argument wherever a client names no number. The header's field `numbered` lists functions whose
+/// answers are numbers anyway: a witness may have kept only those that equal their arguments.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Echoes {
     tells: [bool; ADDITIONS.len()],
@@ -38,7 +39,11 @@ impl Echoes {
         operations: impl Iterator<Item = &'h Operation> + Clone,
     ) -> Echoes {
         let is_of_run = history.header.as_ref().is_some_and(Header::is_of_run);
+        let listed = history.header.as_ref().and_then(|it| it.extra.get("numbered")?.as_array());
         let tells = ADDITIONS.map(|f| {
+            if listed.is_some_and(|listed| listed.iter().any(|name| name == f)) {
+                return true;
+            }
             let is_told = |operation: &Operation| {
                 operation.observed() != Some(operation.argument)
                     && history.function(operation) == f
@@ -47,6 +52,18 @@ impl Echoes {
             !is_of_run && history.functions.find(f).is_some() && operations.clone().any(is_told)
         });
         Echoes { tells }
+    }
+
+    /// Whether one of the operations at these places returned a number.
+    pub(crate) fn has_number(history: &History, places: &[u32]) -> bool {
+        let echoes = Echoes::among(history, history.operations.iter());
+        let call = |place: u32| Call::of(history, &history.operations[place as usize]);
+        places.iter().any(|&place| echoes.number(&call(place)).is_some())
+    }
+
+    /// The functions whose answers are all numbers of the store's.
+    pub(crate) fn numbered(self) -> Vec<&'static str> {
+        ADDITIONS.into_iter().zip(self.tells).filter(|(_, tells)| *tells).map(|(f, _)| f).collect()
     }
 
     /// The number that an addition returned.

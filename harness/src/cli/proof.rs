@@ -44,9 +44,10 @@ struct Header {
     model: String,
     /// How many objects follow, one per line.
     n_objects: usize,
-    /// Of isolation levels: the model that says what increments return, if one was named.
+    /// Of isolation levels: the model that was named. It says what increments return, or which
+    /// level counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    increments: Option<String>,
+    named: Option<String>,
 }
 
 /// What tells one history from another: not a secret, a safeguard against mistaking files.
@@ -99,7 +100,7 @@ pub(super) fn store(
             history: HistoryName::of(history_path, history)?,
             model: ISOLATION.to_owned(),
             n_objects: levels.proofs().len(),
-            increments: judging.model.filter(is_counter).map(|model| model.name().to_owned()),
+            named: judging.model.map(|model| model.name().to_owned()),
         };
         return write(path, &header, &levels.proofs());
     }
@@ -136,7 +137,7 @@ pub(super) fn store(
         history: HistoryName::of(history_path, history)?,
         model: examination.model.name().to_owned(),
         n_objects: proofs.len(),
-        increments: None,
+        named: None,
     };
     write(path, &header, &proofs)
 }
@@ -201,11 +202,13 @@ pub(super) fn verify(
         let all = all_of(&history, begins_empty).ok_or_else(|| {
             wrong(path, 1, "it is about transactions, and the history has other operations")
         })?;
-        let all = match header.increments.as_deref().and_then(ModelChoice::named) {
+        let named = header.named.as_deref().and_then(ModelChoice::named);
+        let of_store = (named == Some(ModelChoice::Kv)).then_some(Level::STRICT_SERIALIZABLE);
+        let all = match named.filter(is_counter) {
             Some(model) => all.with_additions_as(model == ModelChoice::Counter),
             None => all,
         };
-        return verify_levels(path, &all, level, &parsed(path, &lines)?);
+        return verify_levels(path, &all, level.or(of_store), &parsed(path, &lines)?);
     };
     let history = as_judged(&history, model).unwrap_or(history);
     let proofs: Vec<ObjectProof> = parsed(path, &lines)?;

@@ -8,7 +8,7 @@ use super::{Answer, Claim, Confirmed, ModelResult, Options, Refusal, check_model
 use crate::history::History;
 use crate::invariants;
 use crate::linearizability::replay::related;
-use crate::model::{Call, Model, ModelChoice, ReturningCounter, Value, returns_a_number};
+use crate::model::{Echoes, Model, ModelChoice, ReturningCounter, Value};
 use crate::verdict::Verdict;
 
 /// One object's verdict, and by the verdict one of the members that follow.
@@ -96,7 +96,7 @@ impl ModelProof {
 /// new values and the old ones.
 fn of_both_readings(history: &History, result: &ModelResult, refusal: &Refusal) -> Refusal {
     let mut both = refusal.clone();
-    if !result.places.iter().any(|&place| returns_number(history, place)) {
+    if !Echoes::has_number(history, &result.places) {
         return both;
     }
     for after in [true, false] {
@@ -111,10 +111,6 @@ fn of_both_readings(history: &History, result: &ModelResult, refusal: &Refusal) 
     both.window.sort_unstable();
     both.window.dedup();
     both
-}
-
-fn returns_number(history: &History, place: u32) -> bool {
-    returns_a_number(&Call::of(history, &history.operations[place as usize]))
 }
 
 /// Checks what is said to refute an object.
@@ -157,8 +153,7 @@ pub(in crate::linearizability) fn claims_and_windows<M: Model>(
         values,
         confirmed: Confirmed::Not,
     };
-    let has_numbers = choice == ModelChoice::Counter
-        && places.iter().any(|&place| returns_number(history, place));
+    let has_numbers = choice == ModelChoice::Counter && Echoes::has_number(history, &places);
     let refuted = if has_numbers {
         // Two numbers may contradict each other in any order.
         if invariants::contradiction(history, &places).is_some() {

@@ -1,6 +1,6 @@
 //! The witness of a broken invariant: the operations that prove it by themselves.
 
-use super::model::{number_processes, of_general, subject, sum_of};
+use super::model::{number_processes, numbered, of_general, subject, sum_of};
 use super::{Heart, Witness, WitnessOperation, show};
 use crate::history::History;
 use crate::invariants::{self, Breach, Exhibit};
@@ -54,6 +54,7 @@ impl Witness {
             because: breach.because,
             digits,
             clock_error_ns: history.clock_error_ns(),
+            numbered: numbered(history, choice),
             operations,
         }
     }

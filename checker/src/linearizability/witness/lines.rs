@@ -40,21 +40,25 @@ struct Error<'a> {
 /// Only what the verdict depends on: with the run's own header the rules for whole runs would
 /// apply.
 #[derive(Serialize)]
-struct ClockHeader {
+struct Header<'a> {
     squall_history: u32,
     clock: Clock,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    numbered: &'a [&'static str],
 }
 
 impl Witness {
     /// What stands in `witness.jsonl`: the operations' events in the order of time, and at equal
     /// times operation by operation, so that a process never has two open. The order of the file's
     /// own lines would not do: an EDN file may be sorted by anything. An operation of unknown
-    /// outcome is left open, which means the same. A header is there only where clocks differ.
+    /// outcome is left open, which means the same. A header is there only where clocks differ, or
+    /// where numbers would pass for echoes.
     pub fn history_lines(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        if self.clock_error_ns > 0 {
+        let numbered = self.listed();
+        if self.clock_error_ns > 0 || !numbered.is_empty() {
             let clock = Clock { error_ns: self.clock_error_ns, ..Clock::default() };
-            push(&mut out, &ClockHeader { squall_history: FORMAT_VERSION, clock });
+            push(&mut out, &Header { squall_history: FORMAT_VERSION, clock, numbered });
         }
         let mut events: Vec<(u64, usize, bool, u64, EventType)> = Vec::new();
         for (place, operation) in self.operations.iter().enumerate() {
@@ -87,6 +91,12 @@ impl Witness {
         out
     }
 
+    /// The functions that the header lists as returning numbers.
+    fn listed(&self) -> &[&'static str] {
+        let is_needed = self.operations.iter().any(|operation| self.looks_like_echo(operation));
+        if is_needed { &self.numbered } else { &[] }
+    }
+
     fn push_event(
         &self,
         out: &mut Vec<u8>,
@@ -113,7 +123,9 @@ impl Witness {
             Some(asked) if kind == EventType::Invoke => asked,
             _ => &operation.value,
         };
-        let says_value = says_value || operation.asked.is_some();
+        // A sum of additions has returned no number.
+        let is_silent = operation.folded > 0 && kind == EventType::Ok && !self.numbered.is_empty();
+        let says_value = !is_silent && (says_value || operation.asked.is_some());
         let value: Option<&RawValue> = serde_json::from_str(value).ok().filter(|_| says_value);
         let seen: Option<&RawValue> =
             operation.seen.as_deref().and_then(|seen| serde_json::from_str(seen).ok());

@@ -9,9 +9,7 @@ use crate::history::operation::{Operation, Outcome};
 use crate::invariants;
 use crate::linearizability::Options;
 use crate::linearizability::general::{Answer, Claim, ModelResult, Refusal, check_model_of};
-use crate::model::{
-    Call, Counter, CounterOp, Model, ModelChoice, ReturningCounter, Value, returns_a_number,
-};
+use crate::model::{Call, Counter, CounterOp, Echoes, Model, ModelChoice, ReturningCounter, Value};
 use crate::sorting::LightSort as _;
 
 impl Witness {
@@ -63,7 +61,18 @@ impl Witness {
             because: words.because(),
             digits: words.digits,
             clock_error_ns: history.clock_error_ns(),
+            numbered: if is_plain { Vec::new() } else { numbered(history, choice) },
         })
+    }
+}
+
+/// The functions whose answers this model has judged as the counter's numbers.
+pub(super) fn numbered(history: &History, choice: ModelChoice) -> Vec<&'static str> {
+    match choice {
+        ModelChoice::Counter | ModelChoice::TolerantCounter => {
+            Echoes::among(history, history.operations.iter()).numbered()
+        }
+        _ => Vec::new(),
     }
 }
 
@@ -74,10 +83,8 @@ fn returning_windows(
     result: &ModelResult,
     refusal: &Refusal,
 ) -> BTreeSet<usize> {
-    let is_told =
-        |&&place: &&u32| returns_a_number(&Call::of(history, &history.operations[place as usize]));
     let mut places: BTreeSet<usize> = refusal.window.iter().copied().collect();
-    if result.places.iter().any(|place| is_told(&place)) {
+    if Echoes::has_number(history, &result.places) {
         for after in [true, false] {
             let all =
                 check_model_of(history, &ReturningCounter::of(history, after), &Options::default());

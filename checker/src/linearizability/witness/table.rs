@@ -64,6 +64,9 @@ impl Witness {
     fn row(&self, operation: &WitnessOperation) -> [String; 6] {
         let value = visible(&operation.value, SHOWN_CHARS_MAX);
         let shown = match (operation.f.as_str(), operation.outcome) {
+            _ if self.looks_like_echo(operation) => {
+                format!("{} -> {value}", described::operation(operation))
+            }
             _ if operation.asked.is_some() => described::operation(operation),
             ("read", _) => format!("read -> {value}"),
             ("cas", Outcome::Fail) => match &operation.seen {

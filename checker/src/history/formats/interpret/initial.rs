@@ -156,19 +156,6 @@ pub fn with_count(history: &History, first: i64) -> Option<History> {
     Some(history)
 }
 
-/// A history of nothing but reads looks like one of registers, in which null stands for the first
-/// value. This is the same as one of counters; `None` for every other history.
-pub(crate) fn only_read_counters(history: &History) -> Option<History> {
-    let first: i64 = history.initial.as_deref()?.parse().ok()?;
-    let only_reads = history.operations.iter().all(|operation| operation.f == Function::Read);
-    let mut counters = only_reads.then(|| History { initial: None, ..history.clone() })?;
-    for read in counters.operations.iter_mut().filter(|read| read.observed == ValueId::NULL) {
-        read.observed = ValueId::of_integer(first)?;
-    }
-    counters.functions.intern("add");
-    with_count(&counters, first)
-}
-
 /// Puts operations before all others.
 fn insert(history: &mut History, operations: Vec<Operation>) {
     for doubt in &mut history.doubts {

@@ -24,10 +24,10 @@ pub use self::answers::with_returned_elements;
 pub(crate) use self::answers::{Elements, returned_elements};
 pub(super) use self::begins::add_turns;
 pub(crate) use self::failures::MayHaveFailed;
+pub(crate) use self::initial::REAL_NULL;
 pub use self::initial::{
     Nulls, Unwritten, flag as initial_flag, with_count, with_first_writes, with_initial,
 };
-pub(crate) use self::initial::{REAL_NULL, only_read_counters};
 use self::keys::Tuples;
 pub use self::order::Order;
 pub(super) use self::possible_key::{PossibleKey, with_possible_key};
