@@ -28,7 +28,7 @@ use crate::systems::program::Program;
 const SCRIPT: &str = include_str!("../assets/axis.js");
 
 /// SHA-256 of [`SCRIPT`], base64. A test compares; it also says the right one.
-const SCRIPT_HASH: &str = "Of7noKvGMNjiN8ZJph0x2lte4TJFVQO9SYfbY/caIak=";
+const SCRIPT_HASH: &str = "KusqN2iuh96zz9jaETkJkQYCXvjAxv4xNkjAVjiqmyM=";
 
 /// The page and its twin.
 pub(crate) fn page(report: &Report, of: &Material<'_>) -> Page {
