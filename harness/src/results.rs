@@ -54,6 +54,9 @@ mod tests;
 /// The name under which the newest run of a results folder can be reached.
 pub const LATEST: &str = "latest";
 
+/// Folder of a recording in the folder of its run.
+pub(crate) const EXACT: &str = "exact";
+
 /// 100 runs of one system and one seed within one second: past that something else is wrong than a
 /// name that is taken.
 const NAME_ATTEMPTS: u32 = 100;
@@ -203,6 +206,11 @@ impl RunFolder {
     /// The plan as drawn from version, options and seed.
     pub fn plan(&self) -> PathBuf {
         self.root.join("plan.json")
+    }
+
+    /// The recording of a run in an emulated machine.
+    pub(crate) fn exact(&self) -> PathBuf {
+        self.root.join(EXACT)
     }
 
     /// The plan with whom each of its faults struck, to be run again on the same nodes.

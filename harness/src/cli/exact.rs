@@ -229,7 +229,7 @@ pub(super) fn show(run: &RunFolder, out: &Path, at_ms: u64) -> Result<u8> {
         Err(error) if error.is::<Interrupted>() => return Ok(exit::INTERRUPTED),
         files => files?,
     };
-    let to = run.root().join(exact::FOLDER).join(format!("at-{at_ms}ms"));
+    let to = run.exact().join(format!("at-{at_ms}ms"));
     let mut text = String::new();
     for (name, bytes) in files {
         let Ok(name) = name.strip_prefix("run/nodes") else { continue };

@@ -48,9 +48,6 @@ use crate::report::stdout;
 use crate::results::RunFolder;
 use crate::supervise::Signals;
 
-/// Folder of a recording in the folder of its run.
-pub(crate) const FOLDER: &str = "exact";
-
 /// Runs something in the emulated machine and records it. What it leaves goes into the folder of the
 /// run, and the recording beside it.
 ///
@@ -87,7 +84,7 @@ fn record_from(
     folder: &RunFolder,
     signals: &Signals,
 ) -> Result<()> {
-    let own = folder.root().join(FOLDER);
+    let own = folder.exact();
     fs::create_dir(&own).with_context(|| format!("make {}", own.display()))?;
     let went =
         go(Way { saved, own: &own, orders, branch, log: Log::Record, from: START }, signals)?;
@@ -187,7 +184,7 @@ pub(crate) fn play(
     }
     let own = folder_beside(folder)?;
     let played = (|| {
-        unpack_log(&folder.root().join(FOLDER), &own.join("log"))?;
+        unpack_log(&folder.exact(), &own.join("log"))?;
         let (orders, branch) = (&recording.orders, recording.branch);
         let way = Way { saved: &saved, own: &own, orders, branch, log: Log::Play, from };
         let files = files_of(&go(way, &signals)?.left)?;
@@ -213,7 +210,7 @@ pub(crate) fn hold(
     let saved = Saved::at(recording, folder, out, at_ms, &signals)?;
     let own = folder_beside(folder)?;
     let held = (|| {
-        unpack_log(&folder.root().join(FOLDER), &own.join("log"))?;
+        unpack_log(&folder.exact(), &own.join("log"))?;
         let (orders, branch) = (&recording.orders, recording.branch);
         let way = Way { saved: &saved, own: &own, orders, branch, log: Log::Play, from: PLACE };
         let setup = Setup { gdb: Some(port), ..way.setup()? };
@@ -232,7 +229,7 @@ pub(crate) fn hold(
 }
 
 fn folder_beside(folder: &RunFolder) -> Result<PathBuf> {
-    let own = folder.root().join(FOLDER).join(format!("play-{}", std::process::id()));
+    let own = folder.exact().join(format!("play-{}", std::process::id()));
     fs::create_dir(&own).with_context(|| format!("make {}", own.display()))?;
     Ok(own)
 }

@@ -60,6 +60,8 @@ pub(crate) fn image(plan: &Plan, program: Option<&Program>) -> Result<Image> {
         // Not every machine has each of them.
         let _ = image.add(&Path::new("/etc").join(name));
     }
+    // The locale of every node.
+    let _ = image.add_tree(Path::new("/usr/lib/locale/C.utf8"), &|_| true);
     let own = std::env::current_exe().context("find the running program")?;
     add(&mut image, &own)?;
     image.link("/init", &own);
@@ -87,7 +89,12 @@ pub(crate) fn image(plan: &Plan, program: Option<&Program>) -> Result<Image> {
         let files = image.add_tree(&settings.files, &is_needed)?;
         let scripts = files.iter().filter_map(|file| script(file));
         let called = scripts.chain(texts(&codec::value(&settings.cluster)));
-        let called: Vec<PathBuf> = called.flat_map(|text| programs_in(&text)).collect();
+        let called: Vec<PathBuf> =
+            called.flat_map(|text| programs_in(&text, &settings.files)).collect();
+        let modules = settings.files.join("node_modules");
+        if modules.is_dir() && called.iter().any(|program| program.ends_with("node")) {
+            image.add_tree(&modules, &|_| true)?;
+        }
         called.iter().try_for_each(|program| add(&mut image, program))?;
         image.add_imports(&files)?;
         if settings.cluster.tls {
@@ -139,8 +146,8 @@ fn texts(value: &serde_json::Value) -> Vec<String> {
     }
 }
 
-/// The programs that shell lines call, as far as they are installed.
-fn programs_in(text: &str) -> Vec<PathBuf> {
+/// The programs that shell lines call, as far as they are installed. Paths begin at `files`.
+fn programs_in(text: &str, files: &Path) -> Vec<PathBuf> {
     let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
     let commands =
         lines.flat_map(|line| line.split([';', '|', '&', '(', ')', '{', '}', '`', '"', '\'']));
@@ -148,9 +155,9 @@ fn programs_in(text: &str) -> Vec<PathBuf> {
         let is_word = |word: &&str| !BEFORE.contains(word) && !word.contains('=');
         command.split_whitespace().find(is_word)
     });
-    let named = first.filter_map(|word| match word.starts_with('/') {
-        true => Some(PathBuf::from(word)).filter(|path| path.is_file()),
-        false => find_program(word).filter(|_| !word.contains('/')),
+    let named = first.filter_map(|word| match word.contains('/') {
+        true => Some(files.join(word.trim_start_matches("$FILES/"))).filter(|path| path.is_file()),
+        false => find_program(word),
     });
     let mut named: Vec<PathBuf> = named.collect();
     named.sort();
@@ -166,10 +173,11 @@ mod tests {
     fn a_script_calls_what_stands_first_in_a_command() {
         let text = "#!/bin/sh\n# cat is not called\nif ! LANG=C grep -q x \"$(ls /)\"; then sort x | wc; fi\n";
         let names = |text| -> Vec<String> {
-            let names = programs_in(text);
+            let names = programs_in(text, Path::new("/usr"));
             names.iter().filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect()
         };
         assert_eq!(names(text), ["grep", "ls", "sort", "wc"]);
+        assert_eq!(names("bin/ls -l; $FILES/bin/wc; bin/curious"), ["ls", "wc"]);
         assert_eq!(names("curious-program --sort"), [""; 0]);
     }
 }

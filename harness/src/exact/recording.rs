@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use tar::Archive;
 
 use super::guest::{Orders, SAID};
+use super::hash;
 use super::saved::About;
-use super::{FOLDER, hash};
 use crate::exit::usage;
 use crate::results::{RunFolder, stored};
 
@@ -44,7 +44,7 @@ impl Recording {
     /// # Errors
     /// A usage error, if it cannot be read.
     pub(crate) fn of(folder: &RunFolder) -> Result<Option<Recording>> {
-        let path = folder.root().join(FOLDER).join(ABOUT);
+        let path = folder.exact().join(ABOUT);
         stored::read(&path, FORMAT)
             .map_err(|error| usage(format!("{}: {error}", path.display()), "make the run again"))
     }
@@ -144,7 +144,7 @@ pub(super) fn unpack(left: &[u8], folder: &Path) -> Result<()> {
     each(left, &mut |name, bytes| {
         let path = match name.strip_prefix("run") {
             Ok(below) => folder.join(below),
-            Err(_) => folder.join(FOLDER).join(name),
+            Err(_) => folder.join(crate::results::EXACT).join(name),
         };
         let parent = path.parent().unwrap_or(folder);
         fs::create_dir_all(parent).with_context(|| format!("make {}", parent.display()))?;
@@ -172,5 +172,5 @@ fn each(left: &[u8], take: &mut dyn FnMut(&Path, &[u8]) -> Result<()>) -> Result
 
 /// What the run said inside.
 pub(crate) fn said(folder: &RunFolder) -> String {
-    fs::read_to_string(folder.root().join(FOLDER).join(SAID)).unwrap_or_default()
+    fs::read_to_string(folder.exact().join(SAID)).unwrap_or_default()
 }

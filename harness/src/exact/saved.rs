@@ -161,7 +161,7 @@ impl Saved {
 
 /// Where a packed run holds its machine.
 pub(super) fn packed_in(run: &RunFolder) -> PathBuf {
-    run.root().join(super::FOLDER).join("machine.tar.gz")
+    run.exact().join("machine.tar.gz")
 }
 
 /// Gives a machine that is whole its name. Another process may have made the same one.
@@ -242,7 +242,7 @@ fn make_at(
 ) -> Result<()> {
     fs::create_dir(folder).with_context(|| format!("make {}", folder.display()))?;
     carry::copy(&first.folder, folder)?;
-    unpack_log(&run.root().join(super::FOLDER), &folder.join("log"))?;
+    unpack_log(&run.exact(), &folder.join("log"))?;
     fs::write(folder.join("orders"), codec::json(&recording.orders)).context("write the orders")?;
     let play = Setup {
         saved: folder,

@@ -35,7 +35,9 @@ pub fn text(report: &Report, done: Done, typed: &Path, folder: Option<&RunFolder
     let mut hints = Vec::new();
     let named = pasted(&folder.map_or_else(|| typed.to_path_buf(), RunFolder::typed));
     let verdict = report.judgement.verdict;
-    if verdict == Verdict::Invalid && folder.is_some_and(|folder| folder.plan().exists()) {
+    if folder.is_some_and(|folder| folder.exact().is_dir()) {
+        hints.push(format!("play the same bytes again: `squall replay {named} --exact`"));
+    } else if verdict == Verdict::Invalid && folder.is_some_and(|folder| folder.plan().exists()) {
         hints.push(format!("see how often it comes again: `squall replay {named} --runs 10`"));
     }
     let is_file = folder.is_none() && typed != Path::new(STANDARD_INPUT);

@@ -75,6 +75,29 @@ pub(super) fn with_program(program: &Path) -> Vec<PathBuf> {
     found
 }
 
+/// The programs of the same name that a script may choose from: Debian's `psql` starts the one in
+/// `/usr/lib/postgresql/15/bin`.
+pub(super) fn wrapped_by(script: &Path, libraries: &Path) -> Vec<PathBuf> {
+    let Some(name) = script.file_name().filter(|_| !interpreter_of(script).is_empty()) else {
+        return Vec::new();
+    };
+    let within = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
+    let packages = within(libraries.to_owned()).map(|entry| entry.path());
+    let versions = packages.flat_map(|package| {
+        std::iter::once(package.clone()).chain(within(package).map(|entry| entry.path()))
+    });
+    versions.map(|folder| folder.join("bin").join(name)).filter(|path| path.is_file()).collect()
+}
+
+/// The settings and the packages of the virtual environment that a Python is called in.
+pub(super) fn environment_of(called: &Path) -> Option<(PathBuf, Vec<PathBuf>)> {
+    let prefix = called.parent()?.parent()?;
+    let settings = Some(prefix.join("pyvenv.cfg")).filter(|path| path.is_file())?;
+    let versions = fs::read_dir(prefix.join("lib")).ok()?.flatten();
+    let sites = versions.map(|version| version.path().join("site-packages"));
+    Some((settings, sites.filter(|site| site.is_dir()).collect()))
+}
+
 /// Where packages of a Python stand, if this program is one.
 pub(super) fn sites_of(program: &Path) -> Vec<PathBuf> {
     let name = program.file_name().unwrap_or_default().to_string_lossy();
@@ -171,6 +194,30 @@ mod tests {
         fs::create_dir_all(site.path().join("pg_binary.libs")).unwrap();
         assert_eq!(of_import("six", site.path()), [site.path().join("six.py")]);
         assert_eq!(of_import("pg", site.path()).len(), 2);
+    }
+
+    #[test]
+    fn a_script_may_stand_for_programs_of_its_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let [script, binary, real] =
+            ["psql", "other/psql", "lib/pg/15/bin/psql"].map(|path| folder.path().join(path));
+        for (path, text) in [(&script, "#!/bin/sh\n"), (&binary, "\x7fELF"), (&real, "")] {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        assert_eq!(wrapped_by(&script, &folder.path().join("lib")), [real]);
+        assert!(wrapped_by(&binary, &folder.path().join("lib")).is_empty());
+    }
+
+    #[test]
+    fn a_python_has_the_packages_of_its_virtual_environment() {
+        let folder = tempfile::tempdir().unwrap();
+        let [python, settings, site] = ["bin/python", "pyvenv.cfg", "lib/python3.11/site-packages"]
+            .map(|path| folder.path().join(path));
+        fs::create_dir_all(&site).unwrap();
+        assert_eq!(environment_of(&python), None);
+        fs::write(&settings, "").unwrap();
+        assert_eq!(environment_of(&python), Some((settings, vec![site])));
     }
 
     #[test]

@@ -46,6 +46,10 @@ enum Entry {
 pub(crate) struct Image {
     entries: BTreeMap<PathBuf, Entry>,
     bytes: u64,
+    /// The programs whose libraries are here.
+    programs: BTreeSet<PathBuf>,
+    /// The programs that were found behind scripts.
+    wrapped: BTreeSet<PathBuf>,
     /// Where packages of Python stand.
     sites: BTreeSet<PathBuf>,
 }
@@ -189,9 +193,14 @@ impl Image {
     pub(super) fn add_program(&mut self, program: &Path) -> Result<()> {
         let mut open = vec![program.to_owned()];
         while let Some(path) = open.pop() {
-            let known = self.entries.len();
             let real = self.add(&path)?;
-            if self.entries.len() == known {
+            let wrapped = kin::wrapped_by(&path, Path::new("/usr/lib")).into_iter();
+            open.extend(wrapped.filter(|program| self.wrapped.insert(program.clone())));
+            if let Some((settings, sites)) = kin::environment_of(&path) {
+                self.add(&settings)?;
+                self.sites.extend(sites);
+            }
+            if !self.programs.insert(real.clone()) {
                 continue;
             }
             open.extend(libraries::of(&real)?);
@@ -207,6 +216,7 @@ impl Image {
         let added =
             if kin.is_dir() { self.add_tree(kin, &kin::is_needed)? } else { vec![self.add(kin)?] };
         for file in added.iter().filter(|file| libraries::may_need(file)) {
+            self.programs.insert(file.clone());
             // A part that nobody calls may lack a library here, too.
             for library in libraries::of(file).unwrap_or_default() {
                 self.add(&library)?;
