@@ -16,7 +16,11 @@ APPEND = (
     "on conflict (k) do update set v = t.v || excluded.v;"
 )
 
-WRITE = "insert into kv values ('{key}', {value}) on conflict (k) do update set v = excluded.v"
+# Only the first write of a key makes its row. An upsert would make a lost row anew, and hide the loss.
+WRITE = (
+    "with new as (insert into keys values ('{key}') on conflict do nothing returning k) "
+    "insert into kv (k) select k from new; update kv set v = {value} where k = '{key}'"
+)
 
 
 class Node:
