@@ -9,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 use squall_nemeses::Mechanism;
 
 use crate::exit::usage;
-use crate::options::plan::of_words;
+use crate::options::plan::{is_cluster_file, of_words};
 use crate::plan::{Plan, fault_info};
 use crate::sandbox::disks;
 use crate::seed::generator;
@@ -35,6 +35,7 @@ const FAULTS: &[Choice] = &[
     (15, "blackout"),
     (5, "disk"),
     (5, "links"),
+    (10, "crash-points"),
 ];
 
 const CLIENTS: &[Choice] = &[
@@ -56,7 +57,7 @@ const SIMULATED_CLIENTS: &[Choice] = &[
 ];
 
 /// Storms that the simulator cannot play, or only a little of.
-const REAL_ONLY: &[&str] = &["swarm", "blackout", "disk", "links"];
+const REAL_ONLY: &[&str] = &["swarm", "blackout", "disk", "links", "crash-points"];
 
 const QUORUM: &[Choice] = &[
     (40, ""),
@@ -66,6 +67,7 @@ const QUORUM: &[Choice] = &[
     (10, "--versions vector"),
     (10, "--digest-reads --deletes 20"),
     (10, "--anti-entropy-ms 0 --no-hints"),
+    (10, "--workload mixed"),
 ];
 
 const RAFT: &[Choice] = &[
@@ -76,9 +78,10 @@ const RAFT: &[Choice] = &[
     (10, "--read-mode lease"),
     (10, "--workload counter --retry idempotent"),
     (5, "--workload set"),
+    (20, "--workload mixed"),
 ];
 
-const ETCD: &[Choice] = &[(60, ""), (40, "--cas 50")];
+const ETCD: &[Choice] = &[(50, ""), (30, "--cas 50"), (20, "--workload mixed")];
 
 /// Of a database that a cluster file describes, nothing is known but that it has nodes.
 const CLUSTER_FILE: &[Choice] = &[(80, ""), (20, "--nodes 5")];
@@ -193,7 +196,12 @@ impl Source<'_> {
         let drawn = [pick(rng, settings), pick(rng, clients)];
         let storms = storms(self.simulated);
         let faults = pick(rng, &storms);
-        let mut words = vec![system.clone(), format!("--seed={seed}"), format!("--time={time_s}s")];
+        let mut words = vec![system.clone(), format!("--seed={seed}")];
+        // A store that says how long it takes to come back gets the time that its faults need.
+        let has_times = |plan: Plan| plan.system.settings().rhythm().is_some();
+        if !(is_cluster_file(system) && of_words(&words).is_ok_and(has_times)) {
+            words.push(format!("--time={time_s}s"));
+        }
         words.push(format!("--faults={}", faults));
         words.extend(drawn.iter().flat_map(|words| words.split_whitespace()).map(str::to_owned));
         words
@@ -296,6 +304,22 @@ mod tests {
                 let all = (0..200).map(|number| source.words(number).expect("they fit"));
                 let n_runs = all.collect::<Vec<_>>().iter().filter(does).count();
                 assert!(expected.contains(&n_runs), "{system}: {n_runs} of 200");
+            }
+        }
+    }
+
+    #[test]
+    fn a_slow_store_gets_runs_as_long_as_its_faults_need() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("store.toml");
+        let systems = [file.display().to_string()];
+        for (times, is_slow) in [("", false), ("returns = \"6s\"", true)] {
+            let text = format!("port = 1\nrun = \"sleep 1\"\nclient = \"cat\"\n{times}");
+            std::fs::write(&file, text).unwrap();
+            for number in 0..10 {
+                let words = source(1, &systems, &[]).words(number).expect("they fit");
+                let storm_ms = of_words(&words).expect("it was tried").timing.storm_ms;
+                assert_eq!(storm_ms > 10_000, is_slow, "{words:?}");
             }
         }
     }
