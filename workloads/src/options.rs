@@ -21,8 +21,8 @@ pub struct Options {
     /// Number of clients.
     #[serde(default = "usual::clients")]
     pub clients: u32,
-    /// Clients that share a key, 3 to 10. Where it does not divide `clients`, groups are made
-    /// larger rather than smaller.
+    /// Clients that share a key, 3 to 10; for transactions also more. Where it does not divide
+    /// `clients`, groups are made larger rather than smaller.
     #[serde(default = "usual::clients_per_key")]
     pub clients_per_key: u32,
     /// Keys that one group of clients works on at a time.
@@ -76,6 +76,16 @@ impl Options {
     /// # Errors
     /// One sentence with the value at fault and what is allowed.
     pub fn validate(&self) -> Result<(), String> {
+        self.validate_sharing(CLIENTS_PER_KEY_MAX)
+    }
+
+    /// The same for transactions. Their races need many clients on a key, and what they write is not
+    /// hidden.
+    pub(crate) fn validate_for_transactions(&self) -> Result<(), String> {
+        self.validate_sharing(self.clients.max(CLIENTS_PER_KEY_MAX))
+    }
+
+    fn validate_sharing(&self, most: u32) -> Result<(), String> {
         let Options {
             clients,
             clients_per_key,
@@ -88,7 +98,7 @@ impl Options {
             retry: _,
             seed: _,
         } = *self;
-        let shared = CLIENTS_PER_KEY_MIN..=CLIENTS_PER_KEY_MAX;
+        let shared = CLIENTS_PER_KEY_MIN..=most;
         let rules = [
             (
                 !(CLIENTS_PER_KEY_MIN..=CLIENTS_MAX).contains(&clients),
@@ -100,7 +110,7 @@ impl Options {
                 !shared.contains(&clients_per_key),
                 format!(
                     "`clients_per_key` is {clients_per_key}: below {CLIENTS_PER_KEY_MIN} no operations overlap, \
-                     above {CLIENTS_PER_KEY_MAX} writes hide each other's loss"
+                     above {most} writes hide each other's loss"
                 ),
             ),
             (
@@ -134,7 +144,7 @@ impl Options {
     /// is sound.
     pub(crate) fn groups(&self) -> u32 {
         let wanted = (self.clients / self.clients_per_key).max(1);
-        wanted.max(self.clients.div_ceil(CLIENTS_PER_KEY_MAX))
+        wanted.max(self.clients.div_ceil(CLIENTS_PER_KEY_MAX.max(self.clients_per_key)))
     }
 }
 

@@ -104,7 +104,7 @@ pub(crate) struct PlanArgs {
     clients: u32,
 
     /// Clients that use the same key at once. Fewer find more: overlapping writes can hide a lost
-    /// one
+    /// one. At most 10, except for transactions
     #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().clients_per_key, help_heading = "Clients")]
     clients_per_key: u32,
 

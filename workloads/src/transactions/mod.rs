@@ -149,7 +149,10 @@ impl Transactions {
     /// # Errors
     /// As [`Options::validate`]; or if an option does not fit transactions.
     pub fn new(kind: TransactionKind, options: Options) -> Result<Transactions, String> {
-        options.validate()?;
+        match kind {
+            TransactionKind::Queue | TransactionKind::Lock => options.validate()?,
+            _ => options.validate_for_transactions()?,
+        }
         let name = kind.name();
         let Options { cas_percent, deletes_percent, keys_at_once, .. } = options;
         let rules = [

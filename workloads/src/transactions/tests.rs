@@ -261,3 +261,12 @@ fn a_lock_is_released_by_who_holds_it() {
     }
     assert!(n_releases > 100, "{n_releases}");
 }
+
+#[test]
+fn transactions_take_more_clients_on_a_key_than_other_work() {
+    let options = Options { clients: 30, clients_per_key: 30, ..Options::default() };
+    assert!(Transactions::new(TransactionKind::ListAppend, options.clone()).is_ok());
+    assert_eq!(options.groups(), 1);
+    assert!(Transactions::new(TransactionKind::Lock, options.clone()).is_err());
+    assert!(options.validate().is_err());
+}

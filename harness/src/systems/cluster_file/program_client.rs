@@ -2,7 +2,8 @@
 //!
 //! One process is one client. It is killed after every unknown outcome, so that a late reply is
 //! never taken for the next one's, and nothing that it keeps in mind outlives the doubt. The kill
-//! ends the client, not its request: that stays open in the history.
+//! ends the client, not its request: that stays open in the history. A process that answers with
+//! `keep` has no reply on the way, and goes on with its sessions.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -194,7 +195,7 @@ impl Programs {
         let input = child.stdin.take().expect("its input was asked to be a pipe");
         let output = child.stdout.take().expect("its output was asked to be a pipe");
         let output = BufReader::new(output).lines();
-        Ok(Box::new(Process { child, input: Some(input), output, answered: 0 }))
+        Ok(Box::new(Process { child, input: Some(input), output, answered: 0, stays: false }))
     }
 }
 
@@ -218,6 +219,8 @@ struct Process {
     output: Lines<BufReader<ChildStdout>>,
     /// Lines that it has answered.
     answered: u64,
+    /// Whether its answer to the last line asked to keep it.
+    stays: bool,
 }
 
 impl Drop for Process {
@@ -229,6 +232,7 @@ impl Drop for Process {
 impl Process {
     /// Sends one line and reads one.
     async fn ask(&mut self, line: &str) -> Result<Answer, String> {
+        self.stays = false;
         // What stands there already would be taken for the answer to this line.
         let early = tokio::time::timeout(Duration::ZERO, self.output.next_line()).await;
         if let Ok(Ok(Some(early))) = early {
@@ -241,7 +245,10 @@ impl Process {
         let said = self.output.next_line().await.map_err(|error| error.to_string())?;
         let said = said.ok_or_else(|| "it ended without an answer".to_owned())?;
         self.answered += 1;
-        Answer::parse(&said).map_err(|error| format!("line {}: {error}", self.answered))
+        let (answer, stays) =
+            Answer::parse(&said).map_err(|error| format!("line {}: {error}", self.answered))?;
+        self.stays = stays;
+        Ok(answer)
     }
 
     /// Closes the input of a process that does not answer: one that answers then keeps its answers
@@ -280,22 +287,27 @@ pub(super) enum Answer {
 }
 
 impl Answer {
-    fn parse(line: &str) -> Result<Answer, String> {
+    /// With whether the program asks to be kept, although it does not know the outcome.
+    fn parse(line: &str) -> Result<(Answer, bool), String> {
         let short: String = line.chars().take(80).collect();
-        let object: Map<String, Value> = serde_json::from_str(line)
+        let mut object: Map<String, Value> = serde_json::from_str(line)
             .map_err(|_| format!("not an answer in JSON: `{short}`. Logs go to standard error"))?;
         let text = |value: Value| match value {
             Value::String(text) => text,
             other => other.to_string(),
         };
+        let stays = object.contains_key("unknown") && object.remove("keep") == Some(true.into());
         let mut fields = object.into_iter();
         if let (Some((name, value)), None) = (fields.next(), fields.next()) {
-            match name.as_str() {
-                "ok" => return Ok(Answer::Ok(value)),
-                "differs" => return Ok(Answer::Differs(value)),
-                "failed" => return Ok(Answer::Failed(text(value))),
-                "unknown" => return Ok(Answer::Unknown(text(value))),
-                _ => {}
+            let answer = match name.as_str() {
+                "ok" => Some(Answer::Ok(value)),
+                "differs" => Some(Answer::Differs(value)),
+                "failed" => Some(Answer::Failed(text(value))),
+                "unknown" => Some(Answer::Unknown(text(value))),
+                _ => None,
+            };
+            if let Some(answer) = answer {
+                return Ok((answer, stays));
             }
         }
         Err(format!(
@@ -358,7 +370,7 @@ impl ProgramClient {
     /// Gives up a process that may still answer.
     pub(super) fn forget(&mut self) {
         // What is on the way has been asked nothing yet that could come late.
-        if matches!(self.worker, Worker::Ready(_)) {
+        if matches!(&self.worker, Worker::Ready(process) if !process.stays) {
             self.replace();
         }
     }
@@ -441,7 +453,7 @@ impl StoreClient for ProgramClient {
                 (Ok(answer), Request::Transaction(it)) => transactions::concluded(it, answer),
             };
             if matches!(outcome, Outcome::Unknown(_)) {
-                self.replace();
+                self.forget();
             }
             (settled(request, outcome, &self.programs.leaders), seen)
         })
@@ -477,9 +489,16 @@ mod tests {
 
     #[test]
     fn an_answer_has_one_of_four_words() {
-        assert_eq!(Answer::parse(r#"{"ok": 17}"#), Ok(Answer::Ok(json!(17))));
-        assert_eq!(Answer::parse(r#"{"unknown": "reset"}"#), Ok(Answer::Unknown("reset".into())));
-        assert_eq!(Answer::parse(r#"{"failed": {"a":1}}"#), Ok(Answer::Failed("{\"a\":1}".into())));
+        let unknown = || Answer::Unknown("reset".into());
+        for (line, answer, stays) in [
+            (r#"{"ok": 17}"#, Answer::Ok(json!(17)), false),
+            (r#"{"unknown": "reset"}"#, unknown(), false),
+            (r#"{"unknown": "reset", "keep": true}"#, unknown(), true),
+            (r#"{"unknown": "reset", "keep": false}"#, unknown(), false),
+            (r#"{"failed": {"a":1}}"#, Answer::Failed("{\"a\":1}".into()), false),
+        ] {
+            assert_eq!(Answer::parse(line), Ok((answer, stays)));
+        }
         for (line, said) in [
             ("connecting…", "Logs go to standard error"),
             ("17", "Logs go to standard error"),
@@ -489,6 +508,29 @@ mod tests {
         ] {
             let error = Answer::parse(line).expect_err("this is not an answer");
             assert!(error.contains(said), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_program_outlives_an_unknown_outcome_only_if_it_asks_to() {
+        for (keep, expected) in [("true", "3"), ("false", "2")] {
+            let script = format!(
+                r#"n=0; while read line; do n=$((n+1)); echo "{{\"unknown\":\"$n\",\"keep\":{keep}}}"; done"#
+            );
+            let place = ("/usr/bin:/bin".to_owned(), PathBuf::from("/"));
+            let programs =
+                Programs::new(script, Variables::default(), place, None, Leaders::default());
+            let mut client = ProgramClient::new(Arc::new(programs), "c", "n1");
+            let request = Request::Operation(Operation::read("k"));
+            let mut said = String::new();
+            for _ in 0..2 {
+                client.ready().await.expect("a shell starts");
+                let (outcome, _) = client.perform(&request, Duration::from_secs(30)).await;
+                said = format!("{outcome:?}");
+                client.abandon();
+            }
+            // Its first line is the question of its start.
+            assert!(said.contains(&format!("\"{expected}\"")), "{keep}: {said}");
         }
     }
 
