@@ -111,12 +111,16 @@ pub(super) fn of_run(
     raft: Option<&RaftRules>,
 ) -> Vec<RuleFinding> {
     let mut found = Vec::new();
+    // A command of the user's that fails or hangs is the cause of what else is missing.
+    let has_failed = |it: &&Injection| it.bite_probe.as_ref().and_then(failed_command).is_some();
+    let (failed, others): (Vec<_>, Vec<_>) = timeline.injected().partition(has_failed);
+    found.extend(failed.into_iter().filter_map(without_effect));
     found.extend(too_few_operations(header, history, timeline));
     found.extend(unread_keys(history, timeline));
     found.extend(silent_nodes(header, history, timeline));
     found.extend(kinds_that_never_bit(header, timeline));
     found.extend(data_out_of_reach(timeline));
-    found.extend(timeline.injected().filter_map(without_effect));
+    found.extend(others.into_iter().filter_map(without_effect));
     found.extend(timeline.injected().filter_map(with_a_gap));
     if idle::during_the_faults(header, history, timeline) {
         found.push(

@@ -60,7 +60,8 @@ pub(super) fn describe(plan: &Plan, system: &dyn System, network: &Network) -> S
         spares => format!(" and {spares} spare"),
     };
     let (system, nodes) = (system.describe(), plan.system.nodes());
-    format!("{system}, {nodes} nodes{spares}{domains}{extras}{network}")
+    let plural = if nodes == 1 { "" } else { "s" };
+    format!("{system}, {nodes} node{plural}{spares}{domains}{extras}{network}")
 }
 
 /// Every process of the run gets a seat of its own: clients first, then the final readers of all

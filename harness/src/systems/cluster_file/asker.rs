@@ -196,6 +196,12 @@ fn cannot_start(error: io::Error) -> No {
     No::Said(format!("cannot start a shell: {error}"))
 }
 
+/// The line that says why a command failed: details and hints often follow the error.
+fn cause_in(said: &str) -> Option<&str> {
+    let names_error = |line: &&str| line.to_ascii_lowercase().contains("error");
+    said.lines().rfind(names_error).or_else(|| said.lines().last())
+}
+
 /// What a command has printed, or why it has failed; `ended` is `None` if it took too long.
 fn answer(command: &str, bound: Duration, ended: Option<io::Result<Output>>) -> Result<String, No> {
     let late = || format!("`{}` does not end within {} s", first_line(command), bound.as_secs());
@@ -206,7 +212,7 @@ fn answer(command: &str, bound: Duration, ended: Option<io::Result<Output>>) -> 
     }
     let said = [&output.stderr, &output.stdout]
         .map(|bytes| String::from_utf8_lossy(bytes).trim().to_owned());
-    let said = said.iter().find_map(|said| said.lines().last()).unwrap_or_default();
+    let said = said.iter().find_map(|said| cause_in(said)).unwrap_or_default();
     let said: String = said.chars().take(SAID_CHARS_MAX).collect();
     let colon = if said.is_empty() { "" } else { ": " };
     Err(No::Said(format!("`{}` ends with {}{colon}{said}", first_line(command), output.status)))
