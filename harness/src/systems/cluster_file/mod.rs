@@ -4,6 +4,7 @@
 //! writes lines. The decision not taken was an interface in Rust for each database: nobody writes
 //! one to find out whether a tool is worth it.
 
+mod answer;
 mod asker;
 mod certificates;
 mod container;

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use litemap::LiteMap;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use squall_checker::history::mark::REFUSED;
 use squall_nemeses::patience::Patience;
 use squall_workloads::{
@@ -22,6 +22,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
+use super::answer::Answer;
 use super::format::Variables;
 use super::http_client::{seen_in, settled};
 use super::leaders::Leaders;
@@ -273,49 +274,6 @@ impl Process {
     }
 }
 
-/// What a program said of an operation.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) enum Answer {
-    /// It happened, and saw this.
-    Ok(Value),
-    /// A compare-and-set found this instead, and changed nothing.
-    Differs(Value),
-    /// It certainly did not happen.
-    Failed(String),
-    /// It may have happened.
-    Unknown(String),
-}
-
-impl Answer {
-    /// With whether the program asks to be kept, although it does not know the outcome.
-    fn parse(line: &str) -> Result<(Answer, bool), String> {
-        let short: String = line.chars().take(80).collect();
-        let mut object: Map<String, Value> = serde_json::from_str(line)
-            .map_err(|_| format!("not an answer in JSON: `{short}`. Logs go to standard error"))?;
-        let text = |value: Value| match value {
-            Value::String(text) => text,
-            other => other.to_string(),
-        };
-        let stays = object.contains_key("unknown") && object.remove("keep") == Some(true.into());
-        let mut fields = object.into_iter();
-        if let (Some((name, value)), None) = (fields.next(), fields.next()) {
-            let answer = match name.as_str() {
-                "ok" => Some(Answer::Ok(value)),
-                "differs" => Some(Answer::Differs(value)),
-                "failed" => Some(Answer::Failed(text(value))),
-                "unknown" => Some(Answer::Unknown(text(value))),
-                _ => None,
-            };
-            if let Some(answer) = answer {
-                return Ok((answer, stays));
-            }
-        }
-        Err(format!(
-            "`{short}` has none of `ok`, `differs`, `failed` and `unknown`, or more than one"
-        ))
-    }
-}
-
 /// Who works for a client.
 enum Worker {
     /// It has answered all that it was asked.
@@ -486,30 +444,6 @@ fn concluded(operation: &Operation, answer: Answer) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_answer_has_one_of_four_words() {
-        let unknown = || Answer::Unknown("reset".into());
-        for (line, answer, stays) in [
-            (r#"{"ok": 17}"#, Answer::Ok(json!(17)), false),
-            (r#"{"unknown": "reset"}"#, unknown(), false),
-            (r#"{"unknown": "reset", "keep": true}"#, unknown(), true),
-            (r#"{"unknown": "reset", "keep": false}"#, unknown(), false),
-            (r#"{"failed": {"a":1}}"#, Answer::Failed("{\"a\":1}".into()), false),
-        ] {
-            assert_eq!(Answer::parse(line), Ok((answer, stays)));
-        }
-        for (line, said) in [
-            ("connecting…", "Logs go to standard error"),
-            ("17", "Logs go to standard error"),
-            ("{}", "has none of"),
-            (r#"{"ok": 1, "failed": "x"}"#, "more than one"),
-            (r#"{"error": "x"}"#, "has none of"),
-        ] {
-            let error = Answer::parse(line).expect_err("this is not an answer");
-            assert!(error.contains(said), "{error}");
-        }
-    }
 
     #[tokio::test]
     async fn a_program_outlives_an_unknown_outcome_only_if_it_asks_to() {

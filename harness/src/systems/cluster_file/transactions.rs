@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use squall_workloads::{Ended, ErrorNote, Micro, Outcome, Purpose, Seen, Transaction};
 
+use super::answer::Answer;
 use super::http_client::seen_in;
-use super::program_client::Answer;
 
 /// A transaction, or an operation on a queue or a lock, as a program reads it.
 pub(super) fn question(transaction: &Transaction, node: &str, deadline: Duration) -> String {
