@@ -29,8 +29,7 @@ pub(super) fn findings(
     let broken = witness.as_ref().map(|witness| {
         let others =
             objects.iter().filter(|object| object.verdict() == Verdict::Invalid).count() - 1;
-        let others = (others > 0)
-            .then(|| format!("{others} more of {} are not valid", examination.counted()));
+        let others = (others > 0).then(|| examination.not_valid(others));
         let message = format!("{} {}", witness.key_name(), witness.verb());
         RuleFinding::broken(name, Class::Safety, message)
             .with_evidence([witness.sentence.clone()])

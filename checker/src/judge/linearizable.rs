@@ -53,6 +53,12 @@ pub struct Examination {
 }
 
 impl Examination {
+    /// The line about further objects with a violation.
+    pub(super) fn not_valid(&self, others: usize) -> String {
+        let verb = if others == 1 { "is" } else { "are" };
+        format!("{others} more of {} {verb} not valid", self.counted())
+    }
+
     /// Judges the objects of a history.
     pub fn of(history: &History, judging: &Judging<'_>) -> Examination {
         let (model, chosen) = chosen(history, judging.model);
@@ -132,8 +138,7 @@ pub(super) fn findings(
 
 fn broken(witness: &Witness, examination: &Examination) -> RuleFinding {
     let others = examination.of_verdict(Verdict::Invalid).count().saturating_sub(1);
-    let others =
-        (others > 0).then(|| format!("{others} more of {} are not valid", examination.counted()));
+    let others = (others > 0).then(|| examination.not_valid(others));
     RuleFinding::broken(RULE, Class::Safety, format!("{} {}", witness.key_name(), witness.verb()))
         .with_evidence(
             [witness.sentence.clone()]

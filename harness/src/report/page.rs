@@ -19,7 +19,7 @@ pub(crate) static STYLE: LazyLock<String> =
     LazyLock::new(|| css(&format!("{PICTURE}{PAGE}{AXIS}")));
 
 /// SHA-256 of [`STYLE`], base64. A test compares; it also says the right one.
-pub(crate) const STYLE_HASH: &str = "OSCoNft36DLSKXSLPwlOcRoGSjY7u7S/85PWfy9aZBY=";
+pub(crate) const STYLE_HASH: &str = "HD86uN714VHJbxmo/27L6QdY8uDbuO9il59ApPzGf84=";
 
 /// What a page may do beside showing itself.
 #[derive(Debug, Clone, Copy)]

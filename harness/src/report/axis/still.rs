@@ -165,15 +165,20 @@ fn availability(axis: &Axis, lane: &Lane) -> Markup {
         counts[place][usize::from(row.outcome != Outcome::Ok)] += 1;
     }
     let mut rows = [const { String::new() }; 2];
-    for (left, width, part) in parts() {
-        for node in 0..axis.n_nodes {
-            let [ok, not_ok] = counts[part * axis.n_nodes + node];
-            if ok + not_ok > 0 {
-                let y = f64::from(lane.top) + 13.0 * node as f64 + 2.0;
-                let row = &mut rows[usize::from(not_ok > 0)];
-                // Writing to a string cannot fail.
-                let _ = write!(row, "M{} {}h{}v9h-{}z", n(left), n(y), n(width), n(width));
-            }
+    for node in 0..axis.n_nodes {
+        let y = f64::from(lane.top) + 13.0 * node as f64 + 2.0;
+        let row_of = |part: usize| match counts[part * axis.n_nodes + node] {
+            [0, 0] => None,
+            [_, not_ok] => Some(usize::from(not_ok > 0)),
+        };
+        let parts: Vec<_> = parts().collect();
+        // Neighbours that look alike are one bar: the page stays small.
+        for alike in parts.chunk_by(|one, other| row_of(one.2) == row_of(other.2)) {
+            let (left, width, part) = alike[0];
+            let Some(row) = row_of(part) else { continue };
+            let width = width * alike.len() as f64;
+            // Writing to a string cannot fail.
+            let _ = write!(rows[row], "M{} {}h{}v9h-{}z", n(left), n(y), n(width), n(width));
         }
     }
     html! { (path(&rows[0], "fill-ok")) (path(&rows[1], "fill-unknown")) }
