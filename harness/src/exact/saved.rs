@@ -57,13 +57,15 @@ impl Saved {
         Some(Saved { about, folder })
     }
 
-    /// The machine of a recorded run: the one that was saved here, or that came with the run.
+    /// The machine of a recorded run: the one that was saved here or beside the run, or that came
+    /// with it.
     ///
     /// # Errors
     /// A usage error, if there is neither.
     pub(super) fn of_run(recording: &Recording, run: &RunFolder, out: &Path) -> Result<Saved> {
         let name = &recording.machine.name;
-        if let Some(saved) = Saved::find(out, name) {
+        let beside = || Saved::find(&run.root().join(".."), name);
+        if let Some(saved) = Saved::find(out, name).or_else(beside) {
             return Ok(saved);
         }
         let packed = packed_in(run);

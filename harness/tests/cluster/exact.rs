@@ -46,7 +46,10 @@ fn a_recorded_run_comes_again_with_the_same_bytes_and_never_another_one() {
     GzDecoder::new(&packed[..]).read_to_end(&mut log).expect("the log is packed");
     assert_ne!(log[log.len() - 8..][..2], [QUIT, INSTRUCTIONS]);
 
-    let again = squall.run(&["replay", "latest", "--exact"]);
+    // The machine stands beside the run, wherever new results go.
+    let elsewhere = tempfile::tempdir().expect("a folder can be made");
+    let [path, out] = [&*folder, elsewhere.path()].map(|path| path.display().to_string());
+    let again = squall.run(&["replay", &path, "--exact", "--out", &out]);
     assert_eq!(exit_code(&again), exit_code(&run), "{}", again.text());
     assert!(again.stdout.contains("the same bytes again"), "{}", again.text());
 
