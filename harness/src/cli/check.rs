@@ -42,7 +42,7 @@ pub(super) struct CheckArgs {
 
     /// Replays this proof of the history instead of judging it. Exit code: 0 if it proves every key
     /// valid, 1 if it proves one invalid, 2 if it leaves some undecided
-    #[arg(long, value_name = "PROOF", conflicts_with_all = ["numbers", "picture", "report", "proof", "budget"])]
+    #[arg(long, value_name = "PROOF", conflicts_with_all = ["numbers", "picture", "report", "proof", "budget", "model"])]
     verify: Option<PathBuf>,
 
     #[command(flatten)]

@@ -396,6 +396,13 @@ impl std::error::Error for Interrupted {}
 /// # Errors
 /// A usage error, if it is missing.
 pub(super) fn version() -> Result<String> {
+    // The machine runs this program, and those of this computer.
+    if !cfg!(target_arch = "x86_64") {
+        return Err(usage(
+            format!("`--exact` needs an x86-64 processor, and this is {}", std::env::consts::ARCH),
+            "leave out `--exact`, or use an x86-64 machine",
+        ));
+    }
     let said = Command::new(QEMU).arg("--version").stdin(Stdio::null()).output();
     let said = said.map_err(|_| {
         usage(
