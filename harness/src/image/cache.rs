@@ -203,7 +203,7 @@ impl Cache {
         for entry in fs::read_dir(&self.folder).context("read the cache")? {
             let path = entry.context("read the cache")?.path();
             let key = path.file_stem().and_then(OsStr::to_str).unwrap_or_default().to_owned();
-            // Somebody else's: each of ours has its lock.
+            // Another program's: each image of Squall's has its lock.
             if !path.with_extension("lock").is_file() {
                 continue;
             }
