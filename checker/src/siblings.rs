@@ -12,6 +12,9 @@
 //! - for each write acknowledged before it began, its value is there, or one whose write had not
 //!   ended before that write began.
 //!
+//! Some stores promise more ([`WRITES_REPLACE`]): a write sees all that was acknowledged before it began.
+//! Then no read shows two values whose writes followed each other; [`outlived`] looks for that.
+//!
 //! A delete is a write of nothing: it may have replaced what it could have seen, and leaves nothing
 //! to be shown. The header says whether reads are sets ([`READS`]). Times are those of the history,
 //! intervals closed. One read costs the logarithm of the key's writes.
@@ -28,6 +31,9 @@ pub const READS: &str = "reads";
 
 /// Its value where a read gives all values of the key.
 pub const READS_ARE_SETS: &str = "sets";
+
+/// The field of the header that is true where a write replaces all that was acknowledged before it.
+pub const WRITES_REPLACE: &str = "writes_replace";
 
 /// Whether the reads of a history are sets.
 pub fn applies(header: Option<&Header>) -> bool {
@@ -58,13 +64,51 @@ pub enum Flaw {
 
 /// The first flaw of each key that has one, in the order in which keys first appear.
 pub fn check(history: &History) -> Vec<(Option<KeyId>, Flaw)> {
+    let keys = by_key(history).into_iter();
+    keys.filter_map(|(key, places)| Some((key, check_key(history, &places)?))).collect()
+}
+
+fn by_key(history: &History) -> BTreeMap<Option<KeyId>, Vec<usize>> {
     let mut by_key: BTreeMap<Option<KeyId>, Vec<usize>> = BTreeMap::new();
     for (place, operation) in history.operations.iter().enumerate() {
         by_key.entry(operation.key).or_default().push(place);
     }
-    let flaws =
-        by_key.into_iter().filter_map(|(key, places)| Some((key, check_key(history, &places)?)));
-    flaws.collect()
+    by_key
+}
+
+/// The first read that shows a value beside one whose write began after it was acknowledged: the places
+/// of the older write, the newer one and the read. `None` if the header does not forbid that.
+///
+/// Keys with deletes are passed over: what a store forgets with a tombstone, a later write cannot see.
+pub(crate) fn outlived(history: &History) -> Option<[usize; 3]> {
+    let header = history.header.as_ref()?;
+    header.extra.get(WRITES_REPLACE)?.as_bool().filter(|is_promised| *is_promised)?;
+    let all = &history.operations;
+    let of_key = |places: &Vec<usize>| {
+        let writes = Writes::of(history, places).ok().filter(|writes| writes.deletes.is_empty())?;
+        let is_read = |place: &&usize| {
+            all[**place].f == Function::Read && all[**place].outcome == Outcome::Ok
+        };
+        places.iter().filter(is_read).find_map(|&read| {
+            let seen = values_in(history, &all[read]);
+            let shown = || seen.iter().filter_map(|value| writes.by_value.get(value).copied());
+            let acknowledged = shown().filter(|write| all[*write].outcome == Outcome::Ok);
+            let older = acknowledged.min_by_key(|write| end_ns(&all[*write]))?;
+            let newer = shown().max_by_key(|write| all[*write].invoked_ns)?;
+            (end_ns(&all[older]) < all[newer].invoked_ns).then_some([older, newer, read])
+        })
+    };
+    by_key(history).values().filter_map(of_key).min_by_key(|[.., read]| end_ns(&all[*read]))
+}
+
+/// The values that a read shows.
+fn values_in(history: &History, read: &Operation) -> Vec<Value> {
+    let seen = read.observed().map_or(Value::Null, |seen| Value::of(history, seen));
+    match &seen {
+        Value::Null => Vec::new(),
+        Value::Integer(_) => vec![seen],
+        Value::Json(_) => seen.items().unwrap_or_else(|| vec![seen]),
+    }
 }
 
 /// The writes of one key.
@@ -160,12 +204,7 @@ fn check_key(history: &History, places: &[usize]) -> Option<Flaw> {
 fn check_read(history: &History, writes: &Writes, read: usize) -> Option<Flaw> {
     let operation = &history.operations[read];
     let read_end_ns = end_ns(operation);
-    let seen = operation.observed().map_or(Value::Null, |seen| Value::of(history, seen));
-    let values = match &seen {
-        Value::Null => Vec::new(),
-        Value::Integer(_) => vec![seen],
-        Value::Json(_) => seen.items().unwrap_or_else(|| vec![seen]),
-    };
+    let values = values_in(history, operation);
     // What began after this, nothing in the read can have seen.
     let mut seen_until_ns = writes.deleted_until(read_end_ns);
     for value in values.into_iter().filter(|value| *value != Value::Null) {

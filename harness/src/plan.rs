@@ -28,7 +28,6 @@ use rand::RngExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_checker::history::mark::{LATENCY_US, OUTSIDE_THE_FAULT_MODEL};
-use squall_checker::history::parts::PARTS;
 use squall_checker::sorting;
 use squall_nemeses::disk::Rules;
 use squall_nemeses::links::Abilities;
@@ -401,8 +400,7 @@ impl Plan {
         if self.latency_us() > 0 {
             extra.insert(LATENCY_US.into(), self.latency_us().into());
         }
-        extra.extend(self.says_of(&self.workload));
-        extra.extend(self.parts(seats).map(|parts| (PARTS.to_owned(), parts)));
+        extra.extend(self.says_of_workloads(seats));
         extra.extend(feeds::not_promised(self));
         let outside = self.outside_the_fault_model();
         if !outside.is_empty() {

@@ -152,7 +152,7 @@ impl Sequence<'_> {
                     broken.push(self.read_later(event, of, by, before));
                 }
             }
-            if let Some((read_ns, by)) = of.read_ns {
+            if let Some((read_ns, by)) = of.read_ns(self.history) {
                 let latest = read.entry(event.key).or_insert((read_ns, by, place));
                 *latest = (*latest).max((read_ns, by, place));
             }

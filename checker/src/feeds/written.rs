@@ -1,10 +1,11 @@
 //! When each written value came into force, from what clients did and saw.
 
-use rustc_hash::{FxHashMap, FxHashSet};
+use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 
 use crate::history::History;
 use crate::history::feeds::{Content, content};
 use crate::history::operation::{Operation, Outcome};
+use crate::history::parts::parts;
 use crate::history::values::ValueId;
 
 /// The value of one write.
@@ -20,8 +21,8 @@ pub(super) struct Write {
     pub(super) by_ns: Option<u64>,
     /// The operation that shows it.
     pub(super) shown_by: u32,
-    /// When a read of it began, at the latest, and which one.
-    pub(super) read_ns: Option<(u64, u32)>,
+    /// The read of it that began last.
+    read: Option<u32>,
     /// Whether other operations wrote the same to the same key.
     is_repeated: bool,
     /// Whether all that wrote it certainly failed.
@@ -29,6 +30,11 @@ pub(super) struct Write {
 }
 
 impl Write {
+    /// When a read of it began, at the latest, and which one.
+    pub(super) fn read_ns(&self, history: &History) -> Option<(u64, u32)> {
+        self.read.map(|place| (history.operations[place as usize].invoked_ns, place))
+    }
+
     /// Whether it happened exactly once, if it happened.
     fn is_certain(&self) -> bool {
         !self.is_repeated && !self.has_failed
@@ -38,7 +44,7 @@ impl Write {
 /// All written values of the history.
 pub(super) struct Written {
     writes: Vec<Write>,
-    places: FxHashMap<(u32, Content), u32>,
+    places: FxHashMap<Packed, u32>,
     /// Writes by the time at which they began.
     by_begin: Vec<u32>,
     /// The same for each key.
@@ -49,6 +55,22 @@ pub(super) struct Written {
     others: FxHashSet<u32>,
     /// Whether something was done to the whole store.
     whole: bool,
+}
+
+/// A key with a value in 12 bytes, in place of 24: there is one for each write.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Packed([u32; 3]);
+
+impl Packed {
+    /// A history has far fewer than 2^30 keys.
+    fn of(key: u32, value: Content) -> Packed {
+        let (kind, bits) = match value {
+            Content::Null => (0, 0),
+            Content::Integer(integer) => (1, integer as u64),
+            Content::Text(number) => (2, u64::from(number)),
+        };
+        Packed([key << 2 | kind, bits as u32, (bits >> 32) as u32])
+    }
 }
 
 enum Deed {
@@ -88,9 +110,11 @@ impl Written {
             Some(place) => Some(place as u32 + 1),
             None => name.is_empty().then_some(0),
         });
+        let is_write = |operation: &&Operation| matches!(deed(history, operation), Deed::Write(_));
+        let n_writes = history.operations.iter().filter(is_write).count();
         let mut written = Written {
-            writes: Vec::new(),
-            places: FxHashMap::default(),
+            writes: Vec::with_capacity(n_writes),
+            places: FxHashMap::with_capacity_and_hasher(n_writes, FxBuildHasher),
             by_begin: Vec::new(),
             by_key: vec![Vec::new(); history.keys.len() + 1],
             keys: keys.collect(),
@@ -109,12 +133,15 @@ impl Written {
                 })
             }),
         };
+        let has_parts = history.header.as_ref().and_then(parts).is_some();
         let mut reads = Vec::new();
         for (place, operation) in (0..).zip(&history.operations) {
             match deed(history, operation) {
                 Deed::Read(seen) if seen != ValueId::NULL => reads.push((place, seen)),
                 Deed::Read(_) | Deed::Nothing => {}
                 Deed::Write(value) => written.take(place, operation, content_of(value)),
+                // Workloads that run side by side have keys of their own.
+                Deed::Other if operation.key.is_none() && has_parts => {}
                 Deed::Other if operation.key.is_none() && !history.keys.is_empty() => {
                     written.whole = true;
                 }
@@ -122,8 +149,7 @@ impl Written {
             }
         }
         for (place, seen) in reads {
-            let operation = &history.operations[place as usize];
-            written.take_read(place, operation, content_of(seen));
+            written.take_read(history, place, content_of(seen));
         }
         written.sort();
         written
@@ -133,7 +159,7 @@ impl Written {
         let key = key_of(operation);
         let has_failed = operation.outcome == Outcome::Fail;
         let next = self.writes.len() as u32;
-        let known = *self.places.entry((key, value)).or_insert(next);
+        let known = *self.places.entry(Packed::of(key, value)).or_insert(next);
         if known != next {
             let write = &mut self.writes[known as usize];
             write.is_repeated = true;
@@ -146,15 +172,16 @@ impl Written {
             after_ns: operation.invoked_ns,
             by_ns: operation.returned_ns().filter(|_| operation.outcome == Outcome::Ok),
             shown_by: place,
-            read_ns: None,
+            read: None,
             is_repeated: false,
             has_failed,
         });
     }
 
-    fn take_read(&mut self, place: u32, operation: &Operation, seen: Content) {
+    fn take_read(&mut self, history: &History, place: u32, seen: Content) {
+        let operation = &history.operations[place as usize];
         let (Some(&write), Some(returned_ns)) =
-            (self.places.get(&(key_of(operation), seen)), operation.returned_ns())
+            (self.places.get(&Packed::of(key_of(operation), seen)), operation.returned_ns())
         else {
             return;
         };
@@ -162,7 +189,8 @@ impl Written {
         if write.by_ns.is_none_or(|by_ns| returned_ns < by_ns) {
             (write.by_ns, write.shown_by) = (Some(returned_ns), place);
         }
-        write.read_ns = write.read_ns.max(Some((operation.invoked_ns, place)));
+        let last = write.read_ns(history).max(Some((operation.invoked_ns, place)));
+        write.read = last.map(|(_, place)| place);
     }
 
     fn sort(&mut self) {
@@ -182,7 +210,7 @@ impl Written {
     /// The one write that an event shows, if there is exactly one.
     pub(super) fn of_event(&self, key: u32, value: Content) -> Option<(u32, &Write)> {
         let key = self.keys[key as usize].filter(|&key| self.is_plain(key))?;
-        let place = *self.places.get(&(key, value))?;
+        let place = *self.places.get(&Packed::of(key, value))?;
         Some((place, &self.writes[place as usize])).filter(|(_, write)| write.is_certain())
     }
 
@@ -193,12 +221,14 @@ impl Written {
         if value == Content::Null || !self.is_plain(key) || self.by_key[key as usize].is_empty() {
             return false;
         }
-        self.places.get(&(key, value)).is_none_or(|&write| self.writes[write as usize].has_failed)
+        self.places
+            .get(&Packed::of(key, value))
+            .is_none_or(|&write| self.writes[write as usize].has_failed)
     }
 
     /// The write that failed, if that is what an event shows.
     pub(super) fn failed(&self, key: u32, value: Content) -> Option<&Write> {
-        let place = *self.places.get(&(self.keys[key as usize]?, value))?;
+        let place = *self.places.get(&Packed::of(self.keys[key as usize]?, value))?;
         Some(&self.writes[place as usize]).filter(|write| write.has_failed)
     }
 

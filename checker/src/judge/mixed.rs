@@ -9,6 +9,7 @@ use super::{Judged, Promised, what_clients_saw};
 use crate::escape::visible;
 use crate::history::History;
 use crate::history::parts::{PARTS, Part, SEATS, cover, left_out, parts};
+use crate::model::ModelChoice;
 use crate::verdict::Verdict;
 
 const RULE: &str = "workloads";
@@ -16,16 +17,15 @@ const RULE: &str = "workloads";
 /// Longest reason in a sentence, in characters.
 const REASON_CHARS_MAX: usize = 200;
 
-/// What the clients of all workloads saw; `None` if there is only one, or if somebody asks for a model,
-/// which is one for all.
+/// What the clients of all workloads saw; `None` if there is only one. A model that somebody asks for is
+/// that of the first, unless another one has it anyway.
 pub(super) fn judged(
     history: &History,
     judging: &Judging<'_>,
     promised: Promised,
     timeline: &Timeline,
 ) -> Option<Judged> {
-    let header = history.header.as_ref().filter(|header| header.extra.contains_key(PARTS));
-    let header = header.filter(|_| judging.model.is_none())?;
+    let header = history.header.as_ref().filter(|header| header.extra.contains_key(PARTS))?;
     let Some(parts) = parts(header).filter(|parts| cover(parts, history)) else {
         let message = format!(
             "the header's `{PARTS}` and `{SEATS}` do not name one workload for each client, so its model is unknown"
@@ -37,12 +37,14 @@ pub(super) fn judged(
             levels: None,
         });
     };
+    let is_had = |part: &Part| ModelChoice::named(&part.workload) == judging.model;
+    let asked = parts.iter().position(is_had).unwrap_or(0);
     let mut all: Vec<(Part, Judged)> = Vec::new();
-    for part in parts {
+    for (place, part) in parts.into_iter().enumerate() {
         let own = part.of(history);
         if !own.operations.is_empty() {
-            let judged = what_clients_saw(&own, judging, promised, timeline);
-            all.push((part, judged));
+            let judging = Judging { model: judging.model.filter(|_| place == asked), ..*judging };
+            all.push((part, what_clients_saw(&own, &judging, promised, timeline)));
         }
     }
     let findings = merged(&mut all);
@@ -102,10 +104,11 @@ pub(super) fn notes(history: &History) -> impl Iterator<Item = String> {
 
 /// The history that was examined: of several workloads, the one whose answer counts.
 pub fn examined<'a>(history: &'a History, examination: &Examination) -> Cow<'a, History> {
-    let header = history.header.as_ref().filter(|_| examination.chosen != Chosen::Asked);
-    let parts = header.and_then(parts).unwrap_or_default();
+    let parts = history.header.as_ref().and_then(parts).unwrap_or_default();
+    let mut all = parts.iter().map(|part| part.of(history));
     let is_it =
         |own: &History| !own.operations.is_empty() && chosen(own, None).0 == examination.model;
-    let own = parts.into_iter().map(|part| part.of(history)).find(is_it);
+    let first = || parts.first().filter(|_| examination.chosen == Chosen::Asked);
+    let own = all.find(is_it).or_else(|| Some(first()?.of(history)));
     own.map_or(Cow::Borrowed(history), Cow::Owned)
 }

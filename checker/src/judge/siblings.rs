@@ -22,16 +22,31 @@ pub(super) fn findings(history: &History) -> Vec<RuleFinding> {
             told(history, *key, flaw).with_evidence(others(broken.len(), "keys break the rule")),
         );
     }
+    if findings.is_empty() {
+        findings.extend(siblings::outlived(history).map(|places| outlived(history, places)));
+    }
     if let Some((key, Flaw::Unjudged(reason))) = unjudged.first() {
         let message = format!("{} could not be judged: {reason}", name(history, *key));
         let more = others(unjudged.len(), "keys could not be judged");
         findings.push(RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(more));
     }
-    if flaws.is_empty() && !history.operations.is_empty() {
+    if findings.is_empty() && !history.operations.is_empty() {
         let message = "later reads of each key contain each acknowledged value, or one that may have replaced it";
         findings.push(RuleFinding::new(RULE, Verdict::Valid, message));
     }
     findings
+}
+
+fn outlived(history: &History, places: [usize; 3]) -> RuleFinding {
+    let [older, newer, read] = places.map(|place| &history.operations[place]);
+    let [old, new] = [older, newer].map(|write| Value::of(history, write.argument));
+    let message = format!(
+        "a read of {} shows {old} beside {new}, whose write began after {old} was acknowledged and must replace it",
+        name(history, read.key)
+    );
+    let told = [("write", older), ("write", newer), ("read", read)];
+    RuleFinding::broken(RULE, Class::Safety, message)
+        .with_evidence(told.map(|(f, operation)| tell(history, f, operation)))
 }
 
 fn others(count: usize, what: &str) -> Option<String> {
@@ -136,6 +151,40 @@ mod tests {
         let (verdict, findings) = judged(HEADER, "[17,18]");
         assert_eq!(verdict, Verdict::Invalid);
         assert!(findings[0].message.contains("shows 18, which no write"));
+    }
+
+    /// Two writes, at all times on a small grid, and a read of both values after them. A store whose writes
+    /// replace what they see can show both only if some moment lies within both writes.
+    #[test]
+    fn a_value_outlives_a_later_write_only_where_the_store_does_not_promise_more() {
+        let spans: Vec<(u64, u64)> =
+            (1..5).flat_map(|from| (from..5).map(move |to| (from, to))).collect();
+        for (one, other) in
+            spans.iter().flat_map(|one| spans.iter().map(move |other| (*one, *other)))
+        {
+            let line = |time, kind, process, f, value| {
+                let fields = format!(r#""process":{process},"f":"{f}","key":"k","value":{value}"#);
+                (time, kind, format!(r#"{{"time":{time},"type":"{kind}",{fields}}}"#))
+            };
+            let mut lines = [
+                line(one.0, "invoke", 0, "write", "1"),
+                line(one.1, "ok", 0, "write", "1"),
+                line(other.0, "invoke", 1, "write", "2"),
+                line(other.1, "ok", 1, "write", "2"),
+                line(8, "invoke", 2, "read", "null"),
+                line(9, "ok", 2, "read", "[1,2]"),
+            ];
+            lines.sort();
+            let verdict = |header: &str| {
+                let text = format!("{header}\n{}", lines.clone().map(|(.., text)| text).join("\n"));
+                findings(&History::read(text.as_bytes()).unwrap())[0].verdict
+            };
+            let meet =
+                (1..5).any(|at| (one.0..=one.1).contains(&at) && (other.0..=other.1).contains(&at));
+            let strict = verdict(r#"{"squall_history":1,"reads":"sets","writes_replace":true}"#);
+            assert_eq!(strict == Verdict::Valid, meet, "{one:?} {other:?}");
+            assert_eq!(verdict(HEADER), Verdict::Valid, "{one:?} {other:?}");
+        }
     }
 
     #[test]

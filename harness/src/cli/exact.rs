@@ -67,9 +67,8 @@ fn record(wish: Wish<'_>, seed: u64) -> Result<Option<RunFolder>> {
             format!("use at most {NODES_MAX} nodes, or leave out `--exact`"),
         ));
     }
-    let options = plan.workload.options_mut();
-    if options.rate == squall_workloads::Options::default().rate {
-        options.rate = RATE;
+    if plan.workload.options().rate == squall_workloads::Options::default().rate {
+        plan.workload.set_rate(RATE);
     }
     // Inside, no engine hands an image out.
     let usual = || plan.system.has_image().then(|| Program::usual(&plan.system));

@@ -10,9 +10,11 @@ use squall_checker::history::binary::write_binary;
 use squall_checker::history::formats::EdnValue;
 use squall_checker::history::formats::export::{ExportOptions, write_edn};
 use squall_checker::history::operation::Operation;
+use squall_checker::history::parts::parts;
 
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs, MeaningArgs, edn_value};
+use crate::report::stdout;
 
 /// What `squall export` takes.
 #[derive(Debug, clap::Args)]
@@ -33,6 +35,10 @@ pub(super) struct ExportArgs {
     #[arg(long, value_name = "VALUE", value_parser = edn_value)]
     absent: Option<EdnValue>,
 
+    /// Of a run with several workloads, the one to write [default: all for sqh, the first for edn]
+    #[arg(long, value_name = "NAME")]
+    workload: Option<String>,
+
     #[command(flatten)]
     meaning: MeaningArgs,
 }
@@ -50,6 +56,7 @@ pub(super) fn export(args: &ExportArgs) -> Result<u8> {
     let input = history_file::open(&args.input, &args.out)?;
     let reading = HistoryArgs { meaning: args.meaning.clone(), ..HistoryArgs::default() };
     let history = history_file::read(&input.history(), &reading)?;
+    let history = chosen(history, args)?;
     let options = ExportOptions { absent: args.absent.clone() };
     let mut out = BufWriter::new(std::io::stdout().lock());
     let written = match args.format {
@@ -67,6 +74,25 @@ pub(super) fn export(args: &ExportArgs) -> Result<u8> {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(exit::VALID),
         written => written.context("cannot write the history to stdout").map(|()| exit::VALID),
     }
+}
+
+/// The workload that is to be written. Readers of EDN have one model for a whole file.
+fn chosen(history: History, args: &ExportArgs) -> Result<History> {
+    let parts = history.header.as_ref().and_then(parts).unwrap_or_default();
+    let names: Vec<&str> = parts.iter().map(|part| part.workload.as_str()).collect();
+    let part = match (&args.workload, args.format) {
+        (Some(name), _) => parts.iter().find(|part| part.workload == *name).ok_or_else(|| {
+            let has = if names.is_empty() { "one workload".into() } else { names.join(", ") };
+            usage(format!("--workload {name}: this history has {has}"), "")
+        })?,
+        (None, Target::Edn) if parts.len() > 1 => {
+            let (first, others) = (names[0], names[1..].join(", "));
+            stdout::note(&format!("this is the workload {first}; `--workload` chooses {others}"));
+            &parts[0]
+        }
+        (None, _) => return Ok(history),
+    };
+    Ok(History { marks: history.marks.clone(), ..part.of(&history) })
 }
 
 /// In EDN an operation on a key has a tuple as its value, and a transaction a list; which of them a

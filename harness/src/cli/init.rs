@@ -82,6 +82,8 @@ enum Template {
     Zookeeper,
     /// NATS with JetStream
     Nats,
+    /// MongoDB as a replica set
+    Mongodb,
     /// RabbitMQ with quorum queues
     Rabbitmq,
     /// A small store over gRPC, with deadlines, retries and idempotency keys
@@ -127,6 +129,7 @@ fn files(template: Option<Template>) -> Vec<File> {
         Some(Template::Galera) => vec![file!("galera.toml"), file!("galera-client.py")],
         Some(Template::Zookeeper) => vec![file!("zookeeper.toml"), file!("zookeeper-client.py")],
         Some(Template::Nats) => vec![file!("nats.toml"), file!("nats-client.py")],
+        Some(Template::Mongodb) => vec![file!("mongodb.toml"), file!("mongodb-client.py")],
         Some(Template::Rabbitmq) => vec![file!("rabbitmq.toml"), file!("rabbitmq-client.py")],
         Some(Template::Grpc) => {
             vec![file!("grpc.toml"), file!("grpc-store.py"), file!("grpc-client.py")]

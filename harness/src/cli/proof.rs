@@ -11,6 +11,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use squall_checker::history::History;
 use squall_checker::history::formats::interpret::with_returned_elements;
 use squall_checker::history::parts::parts;
@@ -19,10 +20,12 @@ use squall_checker::linearizability::{ObjectProof, Proved, replay};
 use squall_checker::model::ModelChoice;
 use squall_checker::transactions::data::Transactions;
 use squall_checker::transactions::{Level, LevelProof, all_of, replay as replay_level};
+use squall_checker::verdict::Verdict;
 
 use crate::codec;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
+use crate::plan::PROMISES;
 use crate::report::stdout;
 use crate::report::words::{plural, shown};
 
@@ -31,6 +34,9 @@ const FORMAT: u32 = 1;
 
 /// What stands for the model in proofs of isolation levels.
 const ISOLATION: &str = "isolation";
+
+/// What stands for the model in the proof of several workloads, each of which is one line.
+const WORKLOADS: &str = "workloads";
 
 /// Bytes read at once.
 const READ_BYTES: usize = 1 << 20;
@@ -85,6 +91,59 @@ impl HistoryName {
     }
 }
 
+/// What proves the verdict of one workload.
+#[derive(Debug, Serialize, Deserialize)]
+struct Section {
+    /// The model by which it was judged.
+    model: String,
+    /// As in the [`Header`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    named: Option<String>,
+    /// One for each object or level.
+    proofs: Vec<Box<RawValue>>,
+}
+
+impl Section {
+    /// What proves the verdict of every object of a judged history. A model that needs no order has
+    /// no proofs.
+    fn of(history: &History, judgement: &Judgement, judging: &Judging<'_>) -> Section {
+        if let Some(levels) = &judgement.levels {
+            let named = judging.model.map(|model| model.name().to_owned());
+            return Section { model: ISOLATION.into(), named, proofs: raw(&levels.proofs()) };
+        }
+        let (examination, options) = (&judgement.examination, &judging.options);
+        let model = examination.model;
+        let section = |proofs| Section { model: model.name().into(), named: None, proofs };
+        if model.is_invariant() {
+            return section(Vec::new());
+        }
+        let returned = as_judged(history, model);
+        let history = returned.as_ref().unwrap_or(history);
+        let of_objects = |objects: &[_]| ObjectProof::of_all(history, model, objects, options);
+        let mut proofs = of_objects(&examination.objects);
+        // The answer may be that of another reading, with the same verdict: a register that began with
+        // what was read first, say. A proof is about the history as it is read again.
+        if replay(history, model, &proofs).is_err() {
+            let judging = Judging { model: Some(model), options: *options };
+            proofs =
+                of_objects(&judge_with(history, Traces::Missing, &judging).examination.objects);
+        }
+        section(raw(&proofs))
+    }
+}
+
+fn raw(proofs: &[impl Serialize]) -> Vec<Box<RawValue>> {
+    let raw = |proof| RawValue::from_string(codec::json(proof)).expect("it was written as JSON");
+    proofs.iter().map(raw).collect()
+}
+
+/// The workloads of which a store promises something, if a history has several.
+fn workloads(history: &History) -> Option<Vec<(String, History)>> {
+    let promised = parts(history.header.as_ref()?)?.into_iter().filter(|part| !part.unpromised);
+    let all = promised.map(|part| (part.workload.clone(), part.of(history)));
+    Some(all.filter(|(_, own)| !own.operations.is_empty()).collect())
+}
+
 /// Writes what proves the verdict of every object of a judged history.
 pub(super) fn store(
     path: &Path,
@@ -93,53 +152,27 @@ pub(super) fn store(
     judgement: &Judgement,
     judging: &Judging<'_>,
 ) -> Result<()> {
-    let options = &judging.options;
-    if let Some(levels) = &judgement.levels {
-        let header = Header {
-            squall_proof: FORMAT,
-            history: HistoryName::of(history_path, history)?,
-            model: ISOLATION.to_owned(),
-            n_objects: levels.proofs().len(),
-            named: judging.model.map(|model| model.name().to_owned()),
-        };
-        return write(path, &header, &levels.proofs());
-    }
-    if history.header.as_ref().and_then(parts).is_some() {
-        return Err(usage(
-            "`--proof` is about one workload, and this history has several",
-            "leave out `--proof`; `squall check` prints the operations that prove a violation",
-        ));
-    }
-    let examination = &judgement.examination;
-    let model = examination.model;
-    if model.is_invariant() {
+    let Section { model, named, proofs } = match workloads(history) {
+        Some(workloads) => {
+            let judging = Judging { model: None, options: judging.options };
+            let of = |(_, own): &(String, History)| {
+                Section::of(own, &judge_with(own, Traces::Missing, &judging), &judging)
+            };
+            let sections: Vec<Section> = workloads.iter().map(of).collect();
+            Section { model: WORKLOADS.into(), named: None, proofs: raw(&sections) }
+        }
+        None => Section::of(history, judgement, judging),
+    };
+    if ModelChoice::named(&model).is_some_and(ModelChoice::is_invariant) {
         return Err(usage(
             format!(
-                "`--proof` writes orders of operations, which the model `{}` does not use",
-                model.name()
+                "`--proof` writes orders of operations, which the model `{model}` does not use"
             ),
             "leave out `--proof`; `squall check` prints the operations that prove a violation",
         ));
     }
-    let returned = as_judged(history, model);
-    let history = returned.as_ref().unwrap_or(history);
-    let of_objects =
-        |objects: &[_]| ObjectProof::of_all(history, examination.model, objects, options);
-    let mut proofs = of_objects(&examination.objects);
-    // The answer may be that of another reading, with the same verdict: a register that began with
-    // what was read first, say. A proof is about the history as it is read again.
-    if replay(history, model, &proofs).is_err() {
-        let judging = Judging { model: Some(model), options: *options };
-        proofs = of_objects(&judge_with(history, Traces::Missing, &judging).examination.objects);
-    }
-    let header = Header {
-        squall_proof: FORMAT,
-        history: HistoryName::of(history_path, history)?,
-        model: examination.model.name().to_owned(),
-        n_objects: proofs.len(),
-        named: None,
-    };
-    write(path, &header, &proofs)
+    let (history, n_objects) = (HistoryName::of(history_path, history)?, proofs.len());
+    write(path, &Header { squall_proof: FORMAT, history, model, n_objects, named }, &proofs)
 }
 
 fn is_counter(model: &ModelChoice) -> bool {
@@ -178,8 +211,9 @@ pub(super) fn verify(
     level: Option<Level>,
 ) -> Result<u8> {
     let (header, lines) = read(path)?;
-    let model = ModelChoice::named(&header.model);
-    if model.is_none() && header.model != ISOLATION {
+    if ModelChoice::named(&header.model).is_none()
+        && ![ISOLATION, WORKLOADS].contains(&&*header.model)
+    {
         return Err(wrong(path, 1, &format!("there is no model `{}`", header.model)));
     }
     let history = history_file::read(history_path, reading)?;
@@ -197,58 +231,114 @@ pub(super) fn verify(
         );
         return Err(wrong(path, 1, &what));
     }
-    let Some(model) = model else {
-        let begins_empty = history.header.is_some() || reading.names_initial();
-        let all = all_of(&history, begins_empty).ok_or_else(|| {
+    let begins_empty = history.header.is_some() || reading.names_initial();
+    let (verdict, what) = if header.model == WORKLOADS {
+        replay_workloads(path, &history, level, &lines)?
+    } else {
+        let said = (header.model.as_str(), header.named.as_deref());
+        replay_one(path, (&history, begins_empty), said, level, &lines)?
+    };
+    let (word, code) = match verdict {
+        Verdict::Valid => ("PROVED VALID", exit::VALID),
+        Verdict::Invalid => ("PROVED INVALID", exit::INVALID),
+        _ => ("NOT PROVED", exit::UNKNOWN),
+    };
+    stdout::print(&format!("{word}  {what}\n"));
+    Ok(code)
+}
+
+/// Replays the proofs of several workloads, one a line. Each is held to the level that it promises.
+fn replay_workloads(
+    path: &Path,
+    history: &History,
+    level: Option<Level>,
+    lines: &[(u64, String)],
+) -> Result<(Verdict, String)> {
+    let workloads = workloads(history).filter(|all| all.len() == lines.len() && !all.is_empty());
+    let workloads = workloads.ok_or_else(|| wrong(path, 1, "the history has other workloads"))?;
+    let sections: Vec<Section> = parsed(path, lines)?;
+    let (mut verdicts, mut what) = (Vec::new(), plural(lines.len() as u64, "workload"));
+    for (number, ((name, own), section)) in (2..).zip(workloads.iter().zip(sections)) {
+        let declared = ModelChoice::declared(own);
+        let (verdict, said) = match declared.filter(|model| model.is_invariant()) {
+            // Such a rule needs no search, so it is asked again.
+            Some(model) => {
+                let judged = judge_with(own, Traces::Missing, &Judging::default());
+                let verdict = judged.examination.objects.iter().map(|it| it.verdict()).max();
+                let broken = judged.findings.iter().any(|it| it.verdict == Verdict::Invalid);
+                let verdict =
+                    if broken { Verdict::Invalid } else { verdict.unwrap_or(Verdict::Valid) };
+                (verdict, format!("the rule of the model {} was applied again", model.name()))
+            }
+            None => {
+                let promised = own.header.as_ref().and_then(|header| header.extra.get(PROMISES));
+                let level = level.or_else(|| promised?.as_str()?.parse().ok());
+                let proofs = section.proofs.iter().map(|proof| (number, proof.get().to_owned()));
+                let said = (section.model.as_str(), section.named.as_deref());
+                replay_one(path, (own, true), said, level, &proofs.collect::<Vec<_>>())?
+            }
+        };
+        verdicts.push(verdict);
+        what.push_str(&format!("\n  {}: {said}", shown(name)));
+    }
+    let is_any = |wanted: &Verdict| verdicts.contains(wanted);
+    let worst = [Verdict::Invalid, Verdict::Unknown].into_iter().find(is_any);
+    Ok((worst.unwrap_or(Verdict::Valid), what))
+}
+
+/// Replays the proofs of one workload, by the model that they name.
+fn replay_one(
+    path: &Path,
+    (history, begins_empty): (&History, bool),
+    (name, named): (&str, Option<&str>),
+    level: Option<Level>,
+    lines: &[(u64, String)],
+) -> Result<(Verdict, String)> {
+    let Some(model) = ModelChoice::named(name) else {
+        let all = all_of(history, begins_empty).ok_or_else(|| {
             wrong(path, 1, "it is about transactions, and the history has other operations")
         })?;
-        let named = header.named.as_deref().and_then(ModelChoice::named);
+        let named = named.and_then(ModelChoice::named);
         let of_store = (named == Some(ModelChoice::Kv)).then_some(Level::STRICT_SERIALIZABLE);
         let all = match named.filter(is_counter) {
             Some(model) => all.with_additions_as(model == ModelChoice::Counter),
             None => all,
         };
-        return verify_levels(path, &all, level.or(of_store), &parsed(path, &lines)?);
+        return replay_levels(path, &all, level.or(of_store), lines);
     };
-    let history = as_judged(&history, model).unwrap_or(history);
-    let proofs: Vec<ObjectProof> = parsed(path, &lines)?;
+    let returned = as_judged(history, model);
+    let proofs: Vec<ObjectProof> = parsed(path, lines)?;
     let objects = plural(proofs.len() as u64, "object");
-    let (word, code, what) = match replay(&history, model, &proofs) {
+    let (verdict, what) = match replay(returned.as_ref().unwrap_or(history), model, &proofs) {
         Ok(Proved::Valid) => (
-            "PROVED VALID",
-            exit::VALID,
-            format!(
-                "{objects} by the model {}: the order of all operations is valid",
-                header.model
-            ),
+            Verdict::Valid,
+            format!("{objects} by the model {name}: the order of all operations is valid"),
         ),
         Ok(Proved::Invalid(invalid)) => (
-            "PROVED INVALID",
-            exit::INVALID,
-            format!("{invalid} of {objects} not linearizable by the model {}", header.model),
+            Verdict::Invalid,
+            format!("{invalid} of {objects} not linearizable by the model {name}"),
         ),
-        Ok(Proved::Open(what)) => ("NOT PROVED", exit::UNKNOWN, what),
+        Ok(Proved::Open(what)) => (Verdict::Unknown, what),
         Err(error) => {
             // The header is line 1.
-            let at = error.proof.map_or(1, |number| number as u64 + 2);
+            let at = error.proof.and_then(|number| lines.get(number)).map_or(1, |(at, _)| *at);
             return Err(wrong(path, at, &error.why));
         }
     };
-    stdout::print(&format!("{word}  {}\n", shown(&what)));
-    Ok(code)
+    Ok((verdict, shown(&what).to_string()))
 }
 
 /// Replays the proofs of isolation levels.
-fn verify_levels(
+fn replay_levels(
     path: &Path,
     all: &Transactions,
     level: Option<Level>,
-    proofs: &[LevelProof],
-) -> Result<u8> {
+    lines: &[(u64, String)],
+) -> Result<(Verdict, String)> {
     let mut proved = Vec::new();
-    for (number, proof) in (2..).zip(proofs) {
-        let replayed = replay_level(all, proof);
-        proved.push(replayed.map_err(|error| wrong(path, number, &error.to_string()))?);
+    for ((number, _), proof) in lines.iter().zip(parsed::<LevelProof>(path, lines)?) {
+        let replayed = replay_level(all, &proof);
+        proved.push(replayed.map_err(|error| wrong(path, *number, &error.to_string()))?);
     }
     let holds = |wanted: Level| {
         proved.iter().find_map(|&(level, holds)| match holds {
@@ -257,12 +347,12 @@ fn verify_levels(
             _ => None,
         })
     };
-    let (word, code) = match level.map(holds) {
-        Some(Some(true)) => ("PROVED VALID", exit::VALID),
-        Some(Some(false)) => ("PROVED INVALID", exit::INVALID),
-        None if holds(Level::STRICT_SERIALIZABLE) == Some(true) => ("PROVED VALID", exit::VALID),
-        None if holds(Level::READ_COMMITTED) == Some(false) => ("PROVED INVALID", exit::INVALID),
-        _ => ("NOT PROVED", exit::UNKNOWN),
+    let verdict = match level.map(holds) {
+        Some(Some(true)) => Verdict::Valid,
+        Some(Some(false)) => Verdict::Invalid,
+        None if holds(Level::STRICT_SERIALIZABLE) == Some(true) => Verdict::Valid,
+        None if holds(Level::READ_COMMITTED) == Some(false) => Verdict::Invalid,
+        _ => Verdict::Unknown,
     };
     let named = |wanted: bool| {
         let levels = proved.iter().filter(|(_, holds)| *holds == wanted);
@@ -270,12 +360,7 @@ fn verify_levels(
             levels.map(|(level, _)| format!("{} ({level})", level.title())).collect();
         if names.is_empty() { "none".to_owned() } else { names.join(", ") }
     };
-    stdout::print(&format!(
-        "{word}  what holds: {}; what is broken: {}\n",
-        named(true),
-        named(false)
-    ));
-    Ok(code)
+    Ok((verdict, format!("what holds: {}; what is broken: {}", named(true), named(false))))
 }
 
 /// The lines after the header as proofs.

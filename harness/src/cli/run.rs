@@ -147,7 +147,7 @@ impl RunArgs {
         match (&self.plan, &self.asked) {
             (Some(_), Some(faults)) => Asked::Words(faults),
             (Some(path), None) => Asked::Plan(path),
-            (None, _) => Asked::Words(&self.plan_args.faults),
+            (None, _) => Asked::Words(self.plan_args.faults()),
         }
     }
 }
@@ -175,7 +175,7 @@ pub(super) fn run(args: &RunArgs) -> Result<u8> {
     }
     if args.exact {
         args.say_left_out(&first);
-        let faults = args.plan.is_none().then_some(&*args.plan_args.faults);
+        let faults = args.plan.is_none().then_some(args.plan_args.faults());
         return exact::run(exact::Wish { plan: first, program, faults, out: &args.out });
     }
     refuse_crowd(first.system.nodes() + first.spares)?;
@@ -439,7 +439,7 @@ fn order(plan: &Plan, args: &RunArgs) -> Order {
     let hold = args
         .stop_on_violation
         .then(|| ["--stop-on-violation".to_owned(), format!("--hold={}ms", args.hold)]);
-    let asked = args.plan.is_none().then(|| format!("--asked={}", args.plan_args.faults));
+    let asked = args.plan.is_none().then(|| format!("--asked={}", args.plan_args.faults()));
     let program = args.program.program.as_deref().map(program::word);
     let live = args.live.then(|| "--live".to_owned());
     let words = hold.into_iter().flatten().chain(live).chain(asked);

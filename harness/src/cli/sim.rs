@@ -94,7 +94,8 @@ impl Subject<'_> {
                 "use `squall run --plan`, or remove them",
             )),
             Subject::Words(args) => {
-                if let Some(refusal) = Asked::Words(&args.faults).refusal(&first.kinds(), &refusals)
+                if let Some(refusal) =
+                    Asked::Words(args.faults()).refusal(&first.kinds(), &refusals)
                 {
                     return Err(refusal);
                 }

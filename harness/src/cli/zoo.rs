@@ -32,6 +32,11 @@ pub(super) struct ZooArgs {
     #[arg(long)]
     until_found: bool,
 
+    /// Gives every other run of a bug the faults and clients that `squall list bugs` names for it.
+    /// Without it, all bugs meet the same storms
+    #[arg(long)]
+    hints: bool,
+
     /// Minimum number of bugs to find; with fewer the exit code is 2
     #[arg(long, value_name = "NUM")]
     expect: Option<usize>,
@@ -64,7 +69,7 @@ pub(super) fn visit(args: &ZooArgs) -> Result<u8> {
     stdout::note(&format!("seed {seed}"));
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let folder = create_folder(&args.out, seed)?;
-    let visit = zoo::visit(&Options {
+    let options = Options {
         bugs: args.bugs.clone(),
         budget: Duration::from_millis(args.budget),
         runs_max: args.runs,
@@ -73,7 +78,8 @@ pub(super) fn visit(args: &ZooArgs) -> Result<u8> {
         simulated: args.simulated,
         jobs: args.jobs.map_or(cores * 2, usize::from),
         folder: folder.clone(),
-    })
+    };
+    let visit = zoo::visit_with(&options, args.hints)
     // A visit that never began leaves nothing.
     .inspect_err(|_| drop(std::fs::remove_dir(&folder)))?;
     stdout::print(if args.json { &visit.json } else { &visit.text });

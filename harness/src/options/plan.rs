@@ -7,8 +7,10 @@ mod recognize;
 mod system;
 mod topology;
 mod values;
+mod workload;
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use anyhow::Result;
 use squall_nemeses::disk::Rules;
@@ -29,9 +31,7 @@ use crate::parse::duration::parse_time_ms;
 use crate::plan::feeds;
 use crate::plan::schedule::outage::without_majority_ms;
 use crate::plan::schedule::profiles;
-use crate::plan::{
-    Bind, LASTING_KEYS_USUAL, MIXED, Mixed, Options, Plan, SPARES_MAX, Timing, WorkloadPlan,
-};
+use crate::plan::{Bind, LASTING_KEYS_USUAL, Options, Plan, SPARES_MAX, Timing};
 use crate::report::stdout;
 use crate::seed::draw_seed;
 use crate::systems::cluster_file::START_BOUND_MS;
@@ -56,9 +56,13 @@ pub(crate) struct PlanArgs {
     time: Option<u64>,
 
     /// Comma-separated fault kinds, or one of: a profile, `all`, `none`, `swarm` (a random subset
-    /// of all); see `squall list faults`
-    #[arg(long, value_name = "KINDS", default_value = profiles::DEFAULT, help_heading = "Faults")]
-    pub(crate) faults: String,
+    /// of all); see `squall list faults` [default: storm]
+    #[arg(long, value_name = "KINDS", help_heading = "Faults")]
+    faults: Option<String>,
+
+    /// The faults that the cluster file names, once it is read.
+    #[arg(skip)]
+    usual_faults: OnceLock<String>,
 
     /// Time between fault starts: 2s, or a range 500ms..3s. Without this and `--fault-for` the
     /// storm is cut into equal slots. A plan has at most 100000 faults
@@ -89,8 +93,8 @@ pub(crate) struct PlanArgs {
     #[arg(long, help_heading = "Network")]
     pcap: bool,
 
-    /// Operations that clients send; see `squall list workloads` [default: register, or all that a
-    /// cluster file promises by name]
+    /// Operations that clients send; see `squall list workloads` [default: mixed for quorum and raft,
+    /// unless another option counts or shapes operations; what a cluster file declares; else register]
     #[arg(long, value_name = "NAME", help_heading = "Clients")]
     workload: Option<String>,
 
@@ -439,29 +443,7 @@ impl PlanArgs {
     pub(crate) fn plan(&self, seed: u64) -> Result<Plan> {
         let topology = self.topology.open()?;
         let system = self.system_plan(topology.as_ref())?;
-        let rate = match system.settings().rate_max() {
-            Some(most) if self.rate == 0 => most,
-            Some(most) => self.rate.min(most),
-            None => self.rate,
-        };
-        if rate != self.rate && self.rate != workloads::Options::default().rate {
-            stdout::note(&format!(
-                "the cluster is asked {rate} times a second; `rate` in its file allows more"
-            ));
-        }
-        let options = workloads::Options {
-            clients: self.clients,
-            clients_per_key: self.clients_per_key.min(self.clients),
-            keys_at_once: self.keys_at_once,
-            ops_per_key: self.ops_per_key,
-            rate,
-            reads_percent: self.reads,
-            cas_percent: self.cas,
-            deletes_percent: self.deletes,
-            retry: self.retry.into(),
-            seed,
-        };
-        let (workload, feeds) = self.workload_plan(&system, options, seed)?;
+        let (workload, feeds) = self.workload_plan(&system, seed)?;
         let usual_bind = Bind::usual(&system);
         let faults = self.recipe(&system, self.site(topology.as_ref()), seed)?;
         let mut timing = Timing::of(self.length_ms(&system, &faults), self.operation_timeout);
@@ -481,7 +463,7 @@ impl PlanArgs {
             timing,
         })
         .map_err(|error| usage(error, "see `squall run --help`, \"Faults\""))?;
-        if let Some(profile) = profiles::Profile::named(&self.faults) {
+        if let Some(profile) = profiles::Profile::named(self.faults()) {
             profile.pair(seed, &mut plan.schedule);
         }
         plan.lasting_keys = self.lasting_keys;
@@ -491,36 +473,6 @@ impl PlanArgs {
         plan.disk_rules = self.disk_rules.map_or(plan.system.disk_rules(), Rules::from);
         plan.validate().map_err(|error| usage(error, "see `squall run --help`"))?;
         Ok(plan)
-    }
-
-    /// What clients do. A cluster file that promises several things by name is asked for all of them.
-    fn workload_plan(
-        &self,
-        system: &SystemPlan,
-        options: workloads::Options,
-        seed: u64,
-    ) -> Result<(WorkloadPlan, u32)> {
-        let usual = match system.settings().declared_workloads().as_deref() {
-            Some([first, _, ..]) if system.settings().is_elsewhere() => *first,
-            Some([_, _, ..]) => MIXED,
-            Some([only]) => *only,
-            Some([]) | None => "register",
-        };
-        let name = self.workload.as_deref().unwrap_or(usual);
-        let (name, feeds) = feeds::of_workload(name, self.feeds);
-        if name == MIXED {
-            if system.settings().is_elsewhere() {
-                return Err(usage(
-                    "--workload mixed: a cluster that runs already is asked for one kind of work at a time",
-                    "",
-                ));
-            }
-            return Ok((Mixed::draw(system, &options, seed).into(), feeds));
-        }
-        let workload = WorkloadPlan::named(name, options).ok_or_else(|| {
-            usage(format!("--workload {name}: unknown workload"), "see `squall list workloads`")
-        })?;
-        Ok((workload, feeds))
     }
 
     /// What nodes are in, behind and beside. Who says nothing of spare nodes gets as many as the

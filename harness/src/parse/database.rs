@@ -1,13 +1,14 @@
 //! Names of databases that people type where Squall has a system of its own.
 
 /// Databases for which `squall init` writes a cluster file, by its word for them.
-const DESCRIBED: [(&str, &[&str]); 7] = [
+const DESCRIBED: [(&str, &[&str]); 8] = [
     ("postgres", &["postgres", "postgresql", "pg"]),
     ("redis", &["redis", "valkey", "keydb"]),
     ("sentinel", &["sentinel", "redis-sentinel"]),
     ("galera", &["galera", "mariadb", "mysql"]),
     ("zookeeper", &["zookeeper", "zk"]),
     ("nats", &["nats", "jetstream"]),
+    ("mongodb", &["mongodb", "mongo", "mongod"]),
     ("rabbitmq", &["rabbitmq", "rabbit"]),
 ];
 

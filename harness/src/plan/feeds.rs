@@ -3,7 +3,7 @@
 use serde_json::Value;
 use squall_workloads::WorkloadInfo;
 
-use super::Plan;
+use super::{MIXED, Plan};
 use crate::systems::SystemPlan;
 
 /// Most feeds: each is a process of its own.
@@ -22,13 +22,21 @@ pub(crate) const WORKLOAD: WorkloadInfo = WorkloadInfo {
     model: "register, and a feed that loses, doubles, invents and swaps nothing",
 };
 
-/// The workload of the clients, and how many feeds there are beside them.
-pub(crate) fn of_workload(name: &str, feeds: Option<u32>) -> (&str, u32) {
+/// The workload of the clients, and how many feeds there are beside them. A store that promises
+/// something of feeds by name has them in its usual run, and among all that it can do.
+pub(crate) fn of_workload<'a>(
+    name: &'a str,
+    feeds: Option<u32>,
+    system: &SystemPlan,
+    is_usual: bool,
+) -> (&'a str, u32) {
     if name == WORKLOAD.name {
-        ("register", feeds.unwrap_or(FEEDS_USUAL))
-    } else {
-        (name, feeds.unwrap_or_default())
+        return ("register", feeds.unwrap_or(FEEDS_USUAL));
     }
+    let declares = matches!(system, SystemPlan::ClusterFile(settings)
+        if settings.cluster.promises.has_feeds() && !settings.cluster.is_elsewhere());
+    let has_feeds = declares && (is_usual || name == MIXED);
+    (name, feeds.unwrap_or(if has_feeds { FEEDS_USUAL } else { 0 }))
 }
 
 /// What the cluster file says that feeds do not promise, for the header of the history.

@@ -153,6 +153,14 @@ impl WorkloadPlan {
         }
     }
 
+    /// Asks so many times a second; of several workloads the first one does.
+    pub(crate) fn set_rate(&mut self, rate: u32) {
+        match self {
+            WorkloadPlan::Mixed(mixed) => mixed.set_rate(rate),
+            one => one.options_mut().rate = rate,
+        }
+    }
+
     /// How.
     pub fn options(&self) -> &Options {
         match self {

@@ -143,7 +143,8 @@ impl Crew {
         let (stop, began_ns) = (watch::Sender::new(false), self.clock.now_ns());
         let tells_who_leads = self.plan.system.capabilities().contains(&Capability::Leader);
         let client = |number: u32| {
-            let choice = NodeChoice::new(self.plan.bind, number, n_members);
+            let (bind, place) = self.plan.bind_of(number);
+            let choice = NodeChoice::new(bind, place, n_members);
             let choice = if tells_who_leads { choice } else { choice.heeding_redirects() };
             let (system, nodes) = (Arc::clone(system), Arc::clone(nodes));
             let client = BoundClient::new(system, nodes, (number, choice), Arc::clone(activity));

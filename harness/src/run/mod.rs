@@ -33,9 +33,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use squall_checker::history::mark::{EndReason, Finding, Header, PROMISES};
+use squall_checker::history::mark::{EndReason, Finding};
 use squall_checker::judge::OF_LOGS;
-use squall_checker::transactions::Level;
 use tokio::sync::watch;
 use tracing::info;
 
@@ -43,7 +42,7 @@ use self::client_thread::ClientThread;
 use self::crew::Crew;
 use self::header::header;
 use self::lifeline::{Stop, StopSwitch};
-use self::online::OnlineCheck;
+use self::online::{Lanes, OnlineCheck};
 use self::phases::Run;
 use self::record::{Recorder, RecorderHandle, RunClock};
 use self::stall::StallMeter;
@@ -151,7 +150,7 @@ async fn record(
     let header = header(&plan, (described, system.traces()), &folder, &provided.left_out);
     let (recorder, tapped) = match hold_ms {
         // The online check knows registers that hold one value, and transactions.
-        Some(_) if !plan.system.reads_are_sets() && plan.workload.parts().len() == 1 => {
+        Some(_) if !plan.system.reads_are_sets() => {
             let (tap, tapped) = record::tap();
             let recorder = Recorder::create_tapped(&folder.history(), &header, clock.clone(), tap);
             (recorder, Some(tapped))
@@ -166,7 +165,8 @@ async fn record(
     watch_for(recorder.failed(), switch.clone(), Stop::RecordingFailed);
     let online = tapped
         .map(|tapped| {
-            OnlineCheck::start(tapped, promised(&header), history.clone(), switch.clone())
+            let lanes = Lanes::of(&plan, header::seats(&plan));
+            OnlineCheck::start(tapped, lanes, history.clone(), switch.clone())
         })
         .transpose()
         .context("start the online check")?;
@@ -293,13 +293,6 @@ fn alarm(history: RecorderHandle, switch: StopSwitch) -> Alarm {
         });
         switch.stop(Stop::Violation(what.to_owned()));
     })
-}
-
-/// The level that the online check holds transactions to: what the system promises, or what every
-/// database must keep.
-fn promised(header: &Header) -> Level {
-    let named = header.extra.get(PROMISES).and_then(|level| level.as_str()?.parse().ok());
-    named.unwrap_or(Level::READ_COMMITTED)
 }
 
 /// Where the nodes' traces are, if there are rules that can be asked of them while the run goes on.

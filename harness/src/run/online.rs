@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use serde::Deserialize;
 use squall_checker::escape::visible;
 use squall_checker::history::mark::Finding;
 use squall_checker::online::{Online, Violation};
@@ -11,6 +12,7 @@ use squall_checker::transactions::online::Online as Transactions;
 use squall_checker::transactions::{Level, Violation as Broken};
 
 use super::lifeline::{Stop, StopSwitch};
+use crate::plan::{Plan, WorkloadPlan};
 use crate::run::record::{RecorderHandle, Tapped, TappedLine};
 
 /// How much later than its stamp a line may reach the queue. Clients stamp and enqueue without a
@@ -20,6 +22,61 @@ const SLACK: Duration = Duration::from_millis(100);
 
 /// Longest key in a sentence, in characters.
 const KEY_CHARS_MAX: usize = 40;
+
+/// What is checked of the processes at some seats.
+struct Lane {
+    /// From the first to before the second.
+    seats: [(u64, u64); 2],
+    /// The check of its transactions; registers share one.
+    transactions: Transactions,
+}
+
+/// The workloads of a plan that the check knows.
+pub(super) struct Lanes {
+    seats: u64,
+    lanes: Vec<Lane>,
+}
+
+impl Lanes {
+    /// A workload that runs alone is always tried, so that it is said if that fails. Of several, those
+    /// are left to the judge that the check does not know.
+    pub(super) fn of(plan: &Plan, seats: u32) -> Lanes {
+        let settings = plan.system.settings();
+        let all = plan.seats_of_parts(seats);
+        let is_alone = all.len() == 1;
+        let lanes = all.into_iter().filter_map(|(workload, seats)| {
+            let is_known = match workload {
+                WorkloadPlan::Register(options) => options.deletes_percent == 0,
+                WorkloadPlan::ListAppend(_)
+                | WorkloadPlan::RwRegister(_)
+                | WorkloadPlan::LongFork(_)
+                | WorkloadPlan::WriteSkew(_) => true,
+                _ => false,
+            };
+            let level = settings.promises_of(workload.name()).and_then(|it| it.parse().ok());
+            let transactions = Transactions::new(level.unwrap_or(Level::READ_COMMITTED));
+            ((is_known || is_alone) && settings.promises_anything_of(workload.name()))
+                .then_some(Lane { seats, transactions })
+        });
+        Lanes { seats: seats.into(), lanes: lanes.collect() }
+    }
+
+    fn of_line(&mut self, line: &TappedLine) -> Option<&mut Lane> {
+        #[derive(Deserialize)]
+        struct Line {
+            process: u64,
+        }
+        let process = match line {
+            TappedLine::Invoke { process, .. } | TappedLine::Complete { process, .. } => *process,
+            TappedLine::Transaction { line, .. } => {
+                serde_json::from_slice::<Line>(line).ok()?.process
+            }
+        };
+        let seat = process % self.seats;
+        let has = |(first, behind): &(u64, u64)| (*first..*behind).contains(&seat);
+        self.lanes.iter_mut().find(|lane| lane.seats.iter().any(has))
+    }
+}
 
 /// The running check.
 pub(super) struct OnlineCheck {
@@ -34,13 +91,15 @@ impl OnlineCheck {
     /// If the system gives no more threads.
     pub(super) fn start(
         tapped: Tapped,
-        level: Level,
+        lanes: Lanes,
         history: RecorderHandle,
         switch: StopSwitch,
     ) -> std::io::Result<OnlineCheck> {
         let over = Arc::<Mutex<bool>>::default();
-        let watcher = Watcher { tapped, level, history, switch, over: Arc::clone(&over) };
-        std::thread::Builder::new().name("online check".into()).spawn(move || watcher.run())?;
+        let watcher = Watcher { tapped, history, switch, over: Arc::clone(&over) };
+        std::thread::Builder::new()
+            .name("online check".into())
+            .spawn(move || watcher.run(lanes))?;
         Ok(OnlineCheck { over })
     }
 
@@ -52,19 +111,17 @@ impl OnlineCheck {
 
 struct Watcher {
     tapped: Tapped,
-    /// What transactions must keep.
-    level: Level,
     history: RecorderHandle,
     switch: StopSwitch,
     over: Arc<Mutex<bool>>,
 }
 
 impl Watcher {
-    fn run(self) {
+    fn run(self, mut lanes: Lanes) {
         let mut online =
             Online::new(u64::try_from(SLACK.as_nanos()).expect("a slack is far below 500 years"));
-        let mut transactions = Transactions::new(self.level);
         while let Some(line) = self.tapped.next() {
+            let Some(Lane { transactions, .. }) = lanes.of_line(&line) else { continue };
             match line {
                 TappedLine::Transaction { line, time_ns } => match transactions.take(&line) {
                     None => {

@@ -38,9 +38,10 @@ pub(super) fn seats(plan: &Plan) -> u32 {
 /// The clients, with all that they are going to ask.
 pub(super) fn load(plan: &Plan, workload: &OpenWorkload) -> Vec<Client> {
     let client = |number: u32| {
+        let (bind, place) = plan.bind_of(number);
         let setup = Setup {
-            bind: plan.bind,
-            node: (number % plan.system.nodes()) as usize,
+            bind,
+            node: (place % plan.system.nodes()) as usize,
             n_nodes: plan.system.nodes() as usize,
             seat: Seat { number, of: seats(plan) },
             seed: plan.seed,

@@ -195,6 +195,11 @@ impl SystemSettings for Settings {
         Ok(Box::new(Quorum { program, ..Quorum::new(self.clone()) }))
     }
 
+    /// A write first asks a majority for their vectors.
+    fn writes_replace(&self) -> bool {
+        self.reads_are_sets() && self.w + self.n / 2 + 1 > self.n
+    }
+
     fn reads_are_sets(&self) -> bool {
         self.versions == Versions::Vector
     }

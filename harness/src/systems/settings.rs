@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use squall_checker::history::mark::REPLICAS_REFUSE;
-use squall_checker::siblings::{READS, READS_ARE_SETS};
+use squall_checker::siblings::{READS, READS_ARE_SETS, WRITES_REPLACE};
 use squall_nemeses::disk::Rules;
 use squall_nemeses::{Capability, FaultInfo, Mechanism};
 use squall_workloads::Function;
@@ -176,6 +176,11 @@ pub(crate) trait SystemSettings {
         Bind::Node
     }
 
+    /// Where reads are sets: whether a write replaces all that was acknowledged before it began.
+    fn writes_replace(&self) -> bool {
+        false
+    }
+
     /// Whether nodes that do not lead may refuse all that clients ask.
     fn replicas_may_refuse(&self) -> bool {
         false
@@ -294,6 +299,9 @@ impl SystemPlan {
         }
         if self.reads_are_sets() {
             extra.insert(READS.into(), READS_ARE_SETS.into());
+        }
+        if self.settings().writes_replace() {
+            extra.insert(WRITES_REPLACE.into(), true.into());
         }
         extra
     }

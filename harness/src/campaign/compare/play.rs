@@ -11,7 +11,7 @@ use super::measured::{Measured, measure};
 use super::predict;
 use super::theory::{Fits, Point};
 use crate::campaign::{Order, Pool};
-use crate::options::plan::of_words;
+use crate::options::plan::{is_cluster_file, of_words};
 use crate::report::stdout;
 use crate::results::LATEST;
 use crate::seed::derived_seed;
@@ -214,7 +214,10 @@ fn words(options: &Options, variant: &Variant, faults: &str, repetition: u32) ->
         format!("--time={}ms", options.time_ms),
         format!("--seed={seed}"),
     ];
-    variant.words.iter().cloned().chain(common).collect()
+    // Theory speaks of reads and writes. A cluster file says itself what is asked of it.
+    let is_said = |word: &String| word.starts_with("--workload") || is_cluster_file(word);
+    let plain = (!variant.words.iter().any(is_said)).then(|| "--workload=register".to_owned());
+    variant.words.iter().cloned().chain(plain).chain(common).collect()
 }
 
 impl Scaling {

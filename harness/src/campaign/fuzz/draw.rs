@@ -13,6 +13,7 @@ use crate::options::plan::{is_cluster_file, of_words};
 use crate::plan::{Plan, fault_info};
 use crate::sandbox::disks;
 use crate::seed::generator;
+use crate::systems::SystemPlan;
 
 /// Attempts at a run whose choices fit together: deletes need a register, short storms few faults.
 const TRIES_MAX: u64 = 100;
@@ -36,6 +37,7 @@ const FAULTS: &[Choice] = &[
     (5, "disk"),
     (5, "links"),
     (10, "crash-points"),
+    (20, "combos"),
 ];
 
 const CLIENTS: &[Choice] = &[
@@ -57,7 +59,7 @@ const SIMULATED_CLIENTS: &[Choice] = &[
 ];
 
 /// Storms that the simulator cannot play, or only a little of.
-const REAL_ONLY: &[&str] = &["swarm", "blackout", "disk", "links", "crash-points"];
+const REAL_ONLY: &[&str] = &["swarm", "blackout", "disk", "links", "crash-points", "combos"];
 
 const QUORUM: &[Choice] = &[
     (40, ""),
@@ -132,7 +134,7 @@ impl Source<'_> {
             words.retain(|word| !is_said(word, self.with));
             words.extend(self.with.iter().cloned());
             let plan = of_words(&words).ok()?;
-            if !self.is_promised(&plan) {
+            if !self.is_promised(&plan) || !self.has_its_size(&plan) {
                 return None;
             }
             let is_possible = match self.simulated {
@@ -149,6 +151,13 @@ impl Source<'_> {
     fn is_promised(&self, plan: &Plan) -> bool {
         let is_said = || self.with.iter().any(|word| word.starts_with("--workload"));
         plan.workload.transactions().is_none() || plan.system.promises().is_some() || is_said()
+    }
+
+    /// A cluster file that says how many nodes it has may not work with more.
+    fn has_its_size(&self, plan: &Plan) -> bool {
+        let SystemPlan::ClusterFile(settings) = &plan.system else { return true };
+        settings.cluster.usual.nodes.is_none_or(|nodes| nodes == settings.nodes)
+            || self.with.iter().any(|word| word.starts_with("--nodes"))
     }
 
     /// Simulated runs have seeds of their own.

@@ -9,19 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, anyhow};
 use squall_checker::history::History;
-use squall_checker::history::mark::Header;
+use squall_checker::history::mark::{Header, MODEL};
 use squall_checker::history::operation::{Function, Operation, Outcome};
 use squall_checker::judge::timeline::{self, Timeline};
 use squall_checker::model::Value as Held;
 use squall_checker::sorting::{self, LightSort as _};
 use squall_nemeses::{Fault, Receipt, Struck};
+use squall_workloads::Kind;
 
 use crate::codec;
 use crate::exit::usage;
 use crate::options::plan::of_words;
-use crate::plan::PLAN;
-use crate::plan::{Injection, Plan, Timing};
-use crate::plan::{Scripted, Word};
+use crate::plan::{Injection, MIXED, PLAN, Plan, Scripted, Timing, Word};
 
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -86,10 +85,15 @@ fn told(header: Option<&Header>, words: &[String]) -> Result<Vec<String>> {
     let given: BTreeSet<String> = sorting::set(words.iter().map(flag));
     said.retain(|word| !given.contains(&flag(word)));
     said.extend(words.iter().cloned());
-    let workload = header.map(|header| &header.workload).filter(|name| !name.is_empty());
+    // Operations are repeated one by one, if they are of one kind.
+    let workload = header.and_then(|header| match &*header.workload {
+        "" => None,
+        MIXED => header.extra.get(MODEL).map_or(Some(MIXED), |model| model.as_str()),
+        name => Some(name),
+    });
     let seed = header.map_or(1, |header| header.seed.max(1));
     let more = [
-        ("--workload", workload.cloned()),
+        ("--workload", Some(workload.unwrap_or(Kind::Register.name()).to_owned())),
         ("--seed", Some(seed.to_string())),
         // Those of the history are entered afterwards.
         ("--faults", Some("none".to_owned())),

@@ -7,7 +7,7 @@ use serde_json::Value;
 use squall_workloads::Options;
 
 use crate::codec;
-use crate::plan::{Plan, node_names};
+use crate::plan::{Plan, WorkloadPlan, node_names};
 use crate::systems::SystemPlan;
 
 /// Fewest clients that a workload takes.
@@ -33,6 +33,8 @@ pub(crate) enum Cut {
     Until { at_ms: u64 },
     /// One fault.
     Fault { kind: String, id: u64 },
+    /// One of several workloads.
+    Workload(String),
     /// Nodes above this number.
     Nodes(u32),
     /// Clients above this number.
@@ -54,6 +56,7 @@ impl fmt::Display for Cut {
         match self {
             Cut::Until { at_ms } => write!(formatter, "all after {at_ms} ms"),
             Cut::Fault { kind, id } => write!(formatter, "{kind} {id}"),
+            Cut::Workload(label) => write!(formatter, "the workload {label}"),
             Cut::Nodes(nodes) => write!(formatter, "all but {nodes} nodes"),
             Cut::Clients(clients) => write!(formatter, "all but {clients} clients"),
             Cut::KeysAtOnce => formatter.write_str("keys used at the same time"),
@@ -83,6 +86,9 @@ pub(crate) fn cuts(plan: &Plan, clue: &Clue, with_lengths: bool) -> Vec<Cut> {
     let mut all: Vec<Cut> = plan.schedule.iter().map(fault).collect();
     let options = plan.workload.options();
     all.extend(until(plan, clue));
+    if let WorkloadPlan::Mixed(mixed) = &plan.workload {
+        all.extend(mixed.labels().map(Cut::Workload));
+    }
     all.extend(fewer_nodes(plan));
     all.extend(
         (options.clients > CLIENTS_MIN)
@@ -143,6 +149,10 @@ fn without(plan: &Plan, cut: &Cut) -> Option<Plan> {
     match cut {
         Cut::Until { at_ms } => end_at(&mut plan, *at_ms),
         Cut::Fault { id, .. } => plan.schedule.retain(|injection| injection.id != *id),
+        Cut::Workload(label) => {
+            let WorkloadPlan::Mixed(mixed) = &plan.workload else { return None };
+            plan.workload = mixed.without(label, plan.seed)?;
+        }
         Cut::Nodes(nodes) => keep_nodes(&mut plan, *nodes)?,
         Cut::Clients(clients) => {
             plan.script.retain(|scripted| scripted.client < *clients);

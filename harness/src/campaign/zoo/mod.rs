@@ -74,6 +74,11 @@ pub struct Visit {
 /// # Errors
 /// If this build has no bugs, or if runs cannot be started.
 pub fn visit(options: &Options) -> Result<Visit> {
+    visit_with(options, false)
+}
+
+/// The same. With `hints`, every other run of a bug has the faults and clients that the catalogue names.
+pub(crate) fn visit_with(options: &Options, hints: bool) -> Result<Visit> {
     if !bugs::COMPILED {
         return Err(crate::exit::usage(
             "this build has no planted bugs",
@@ -93,7 +98,7 @@ pub fn visit(options: &Options) -> Result<Visit> {
     for (card, subject) in simulated.filter(|_| options.simulated > 0) {
         card.simulated = Some(simulated::tally(*subject, options.seed, options.simulated)?);
     }
-    let mut zoo = Zoo { options, cards, subjects, begun: 0, started: Instant::now() };
+    let mut zoo = Zoo { options, hints, cards, subjects, begun: 0, started: Instant::now() };
     let interrupted = zoo.play()?;
     let score = Score::of(options.seed, &zoo.cards);
     let mut json = codec::pretty(&score);
@@ -106,6 +111,7 @@ pub fn visit(options: &Options) -> Result<Visit> {
 
 struct Zoo<'a> {
     options: &'a Options,
+    hints: bool,
     subjects: Vec<Subject>,
     cards: Vec<Card>,
     begun: u32,
@@ -145,7 +151,7 @@ impl Zoo<'_> {
     /// Starts the next run; whether there is one.
     fn begin(&mut self, pool: &mut Pool<Turn>) -> Result<bool> {
         let standings: Vec<Standing> = self.cards.iter().map(Card::standing).collect();
-        let Some((number, faults)) = rounds::next(&standings) else {
+        let Some((number, faults)) = rounds::next(&standings, self.hints) else {
             return Ok(false);
         };
         let seed = self.options.seed + u64::from(self.begun);
@@ -243,6 +249,12 @@ fn summary(score: &Score<'_>) -> Vec<String> {
         lines.push(format!(
             "{undecided} more runs proved nothing and are not counted above; zoo.json lists them"
         ));
+    }
+    let unseen =
+        score.cards.iter().filter(|it| !it.control && it.hits > 0 && it.hits_without_traces == 0);
+    let unseen: Vec<&str> = unseen.map(|card| card.id).collect();
+    if !unseen.is_empty() {
+        lines.push(format!("found by traces only: {}", unseen.join(", ")));
     }
     let missed: Vec<&str> = score.missed().into_iter().collect();
     if !missed.is_empty() {

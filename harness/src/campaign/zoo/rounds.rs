@@ -2,10 +2,10 @@
 //!
 //! A bug that was not found yet comes before one that was, and among equals the one with the fewest
 //! runs: what is found at once costs little, and what is hard gets the time. Every third run is a
-//! control's, so that "no false alarm" rests on a number; every fourth of the others goes to a bug
+//! control's, so that "no false alarm" rests on a number; every eighth of the others goes to a bug
 //! that was found already, so that its rate gets an interval. Bugs that only the nodes' traces have
-//! shown get a quarter, too: stores of other people write no traces. Runs of one bug take turns between
-//! the faults that it is known to need and the default storm.
+//! shown get as much as hidden ones: stores of other people write no traces. All bugs meet the same storms
+//! in the same order, as a bug that nobody knows would.
 
 use serde::Serialize;
 
@@ -13,7 +13,7 @@ use serde::Serialize;
 const RUNS_PER_CONTROL: u32 = 3;
 
 /// Of so many runs of bugs one goes to a bug that was found already.
-const RUNS_PER_FOUND: u32 = 4;
+const RUNS_PER_FOUND: u32 = 8;
 
 /// Under which faults a run is made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -21,8 +21,30 @@ const RUNS_PER_FOUND: u32 = 4;
 pub(super) enum Faults {
     /// Those that the bug needs at least.
     Expected,
-    /// All that the store claims to survive.
+    /// The default storm.
     Storm,
+    /// Faults that come together.
+    Combos,
+    /// The same on five nodes, of which two may be away.
+    CombosOfFive,
+}
+
+/// The storms of every subject, run by run, and then again from the second one on.
+const TOUR: [Faults; 4] = [Faults::Storm, Faults::Combos, Faults::Combos, Faults::CombosOfFive];
+
+impl Faults {
+    /// Those of the next run of a subject. With `hints`, every other run of a bug has what it needs.
+    fn of(standing: Standing, hints: bool) -> Faults {
+        let begun = standing.begun as usize;
+        match (standing.control, hints) {
+            // Mostly the short run: there are to be many of them.
+            (true, _) if begun % TOUR.len() == 1 => Faults::Combos,
+            (true, _) => Faults::Storm,
+            (false, true) if begun.is_multiple_of(2) => Faults::Expected,
+            (false, true) => Faults::Storm,
+            (false, false) => TOUR[begun.checked_sub(1).map_or(0, |it| 1 + it % (TOUR.len() - 1))],
+        }
+    }
 }
 
 /// How one subject, a bug or a control, stands.
@@ -39,7 +61,7 @@ pub(super) struct Standing {
 }
 
 /// The subject that is run next, and how. `None` if there is none.
-pub(super) fn next(standings: &[Standing]) -> Option<(usize, Faults)> {
+pub(super) fn next(standings: &[Standing], hints: bool) -> Option<(usize, Faults)> {
     let total: u32 = standings.iter().map(|standing| standing.begun).sum();
     let of_controls: u32 =
         standings.iter().filter(|standing| standing.control).map(|standing| standing.begun).sum();
@@ -50,30 +72,18 @@ pub(super) fn next(standings: &[Standing]) -> Option<(usize, Faults)> {
     };
     let control = || fewest(&|standing| standing.control);
     let hidden = || fewest(&|standing| !standing.control && !standing.found);
-    let unshown = || fewest(&|standing| !standing.control && standing.found && !standing.shown);
+    let unseen = || fewest(&|standing| !standing.control && !standing.shown);
     let found = || fewest(&|standing| !standing.control && standing.found);
     let number = if total % RUNS_PER_CONTROL == RUNS_PER_CONTROL - 1 {
         control().or_else(hidden).or_else(found)
     } else if of_bugs % RUNS_PER_FOUND == RUNS_PER_FOUND - 1 {
         found().or_else(hidden).or_else(control)
-    } else if of_bugs.is_multiple_of(2) {
-        hidden().or_else(unshown).or_else(found).or_else(control)
+    } else if of_bugs.is_multiple_of(RUNS_PER_FOUND) {
+        hidden().or_else(unseen).or_else(found).or_else(control)
     } else {
-        // Every bug once, before any is looked for in what clients alone have seen.
-        hidden()
-            .filter(|number| standings[*number].begun == 0)
-            .or_else(unshown)
-            .or_else(hidden)
-            .or_else(found)
-            .or_else(control)
+        unseen().or_else(found).or_else(control)
     }?;
-    let standing = standings[number];
-    let faults = if standing.begun.is_multiple_of(2) && !standing.control {
-        Faults::Expected
-    } else {
-        Faults::Storm
-    };
-    Some((number, faults))
+    Some((number, Faults::of(standings[number], hints)))
 }
 
 #[cfg(test)]
@@ -87,7 +97,7 @@ mod tests {
         let mut standings = vec![Standing::default(); found_in.len()];
         standings.extend(vec![control; controls]);
         for _ in 0..runs {
-            let (number, _) = next(&standings).expect("there is always a subject");
+            let (number, _) = next(&standings, true).expect("there is always a subject");
             standings[number].begun += 1;
             standings[number].found =
                 found_in.get(number).is_some_and(|found_in| standings[number].begun >= *found_in);
@@ -108,7 +118,7 @@ mod tests {
     fn what_is_hidden_gets_the_time_and_what_is_found_some_of_it() {
         let standings = play(&[1, 1, 1, 1000, 1000], 0, 400);
         assert!(standings[3].begun >= 140 && standings[4].begun >= 140, "{standings:?}");
-        assert!(standings[..3].iter().all(|standing| standing.begun >= 20), "{standings:?}");
+        assert!(standings[..3].iter().all(|standing| standing.begun >= 10), "{standings:?}");
     }
 
     #[test]
@@ -116,11 +126,11 @@ mod tests {
         let found = Standing { begun: 1, found: true, ..Standing::default() };
         let mut standings = [found, Standing { shown: true, ..found }, Standing::default()];
         for _ in 0..400 {
-            let (number, _) = next(&standings).expect("there is always a subject");
+            let (number, _) = next(&standings, true).expect("there is always a subject");
             standings[number].begun += 1;
         }
         let begun = standings.map(|standing| standing.begun);
-        assert!(begun[0] > 60 && begun[2] > 100 && begun[1] > 60, "{begun:?}");
+        assert!(begun[0] > 100 && begun[2] > 100 && begun[1] > 20, "{begun:?}");
     }
 
     #[test]
@@ -130,15 +140,25 @@ mod tests {
     }
 
     #[test]
-    fn takes_turns_between_expected_faults_and_the_storm() {
+    fn without_hints_every_bug_meets_the_same_storms() {
+        let of = |begun| Faults::of(Standing { begun, ..Standing::default() }, false);
+        let (three, five) = (Faults::Combos, Faults::CombosOfFive);
+        assert_eq!(
+            [0, 1, 2, 3, 4, 5, 6].map(of),
+            [Faults::Storm, three, three, five, three, three, five]
+        );
+    }
+
+    #[test]
+    fn with_hints_takes_turns_between_expected_faults_and_the_storm() {
         let mut standings = [Standing::default()];
         let mut faults = Vec::new();
         for _ in 0..4 {
-            let (_, how) = next(&standings).expect("there is a bug");
+            let (_, how) = next(&standings, true).expect("there is a bug");
             faults.push(how);
             standings[0].begun += 1;
         }
         assert_eq!(faults, [Faults::Expected, Faults::Storm, Faults::Expected, Faults::Storm]);
-        assert_eq!(next(&[]), None);
+        assert_eq!(next(&[], true), None);
     }
 }

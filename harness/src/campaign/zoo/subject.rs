@@ -22,7 +22,13 @@ pub(super) enum Subject {
 /// How long one run lasts.
 const RUN_TIME: &str = "9s";
 
-/// The same where an operation takes several trips between distant racks.
+/// The same with faults that come together: most combinations have their turn.
+const COMBOS_RUN_TIME: &str = "18s";
+
+/// Options of the catalogue that say what clients do, and not how the store is set up.
+const OF_CLIENTS: [&str; 5] = ["--workload", "--retry", "--deletes", "--clients", "--rate"];
+
+/// How long a run lasts where an operation takes several trips between distant racks.
 const DISTANT_RUN_TIME: &str = "12s";
 
 /// How far racks are apart, run by run.
@@ -89,13 +95,16 @@ impl Subject {
             Store::Raft => "raft",
             Store::Quorum => "quorum",
         };
-        let mut arguments = vec![
-            store.to_owned(),
-            "--time".into(),
-            if matches!(self, Subject::Distant(_)) { DISTANT_RUN_TIME } else { RUN_TIME }.into(),
-            "--seed".into(),
-            seed.to_string(),
-        ];
+        let (time, storm): (_, &[&str]) = match (faults, self.store()) {
+            _ if matches!(self, Subject::Distant(_)) => (DISTANT_RUN_TIME, &[]),
+            (Faults::Expected | Faults::Storm, _) => (RUN_TIME, &[]),
+            (Faults::CombosOfFive, Store::Raft) => {
+                (COMBOS_RUN_TIME, &["--faults", "combos", "--nodes", "5"])
+            }
+            _ => (COMBOS_RUN_TIME, &["--faults", "combos"]),
+        };
+        let mut arguments: Vec<String> =
+            [store, "--time", time, "--seed", &seed.to_string()].map(str::to_owned).into();
         let bug = match self {
             Subject::Bug(bug) => Some(bug),
             Subject::Unmodified(_) | Subject::Distant(_) => None,
@@ -110,12 +119,19 @@ impl Subject {
         }
         if let Subject::Bug(bug) = self {
             let info = BugInfo::of(bug);
-            arguments.extend(info.settings.iter().map(|setting| (*setting).to_owned()));
+            // The code of a bug runs under some settings of the store only.
+            let is_needed = |(place, word): &(usize, &&str)| {
+                let flag = if word.starts_with("--") { *place } else { place - 1 };
+                faults == Faults::Expected || !OF_CLIENTS.contains(&info.settings[flag])
+            };
+            let settings = info.settings.iter().enumerate().filter(is_needed);
+            arguments.extend(settings.map(|(_, word)| (*word).to_owned()));
             if faults == Faults::Expected {
                 arguments.extend(["--faults".into(), info.faults.join(",")]);
                 arguments.extend(info.schedule.iter().map(|option| (*option).to_owned()));
             }
         }
+        arguments.extend(storm.iter().map(|word| (*word).to_owned()));
         arguments
     }
 }
@@ -137,6 +153,16 @@ mod tests {
         assert_eq!(control, "quorum --time 9s --seed 7");
         let distant = Subject::Distant(Store::Raft).arguments(Faults::Storm, 6).join(" ");
         assert_eq!(distant, "raft --time 12s --seed 6 --topology 3x1 --latency racks=100ms");
+    }
+
+    #[test]
+    fn without_hints_nothing_tells_faults_or_clients_of_the_bug() {
+        let arguments = Subject::Bug(Bug::R23).arguments(Faults::CombosOfFive, 7).join(" ");
+        let expected =
+            "raft --time 18s --seed 7 --bug R23 --snapshot-every 10 --faults combos --nodes 5";
+        assert_eq!(arguments, expected);
+        let storm = Subject::Bug(Bug::R20).arguments(Faults::Storm, 7).join(" ");
+        assert_eq!(storm, "raft --time 9s --seed 7 --bug R20");
     }
 
     #[test]

@@ -17,9 +17,14 @@ use crate::systems::SystemPlan;
 use crate::systems::rhythm::Rhythm;
 
 impl PlanArgs {
+    /// The faults that are asked for: by the user, or by the cluster file of a plan that was drawn.
+    pub(crate) fn faults(&self) -> &str {
+        self.faults.as_ref().or(self.usual_faults.get()).map_or(profiles::DEFAULT, String::as_str)
+    }
+
     /// Whether nobody chose the faults: what is then left out is no surprise, and is said last.
     pub(crate) fn has_default_faults(&self) -> bool {
-        self.faults == profiles::DEFAULT
+        self.faults() == profiles::DEFAULT
     }
 
     /// Names the faults that a plan leaves out, without the reasons.
@@ -65,7 +70,7 @@ impl PlanArgs {
 
     /// Says which of all kinds have no place in a plan whose storm is too short for all of them.
     fn say_without_room(&self, plan: &Plan) {
-        if self.faults != "all" {
+        if self.faults() != "all" {
             return;
         }
         let kinds = self
@@ -96,11 +101,11 @@ impl PlanArgs {
         let of_profile = |profile: &Profile| {
             profile.kinds.iter().filter_map(|kind| fault_info(kind).ok()).collect()
         };
-        let mut kinds: Vec<&FaultInfo> = match self.faults.as_str() {
+        let mut kinds: Vec<&FaultInfo> = match self.faults() {
             "all" | "swarm" => squall_nemeses::FAULTS.iter().collect(),
             name => Profile::named(name).map(of_profile).unwrap_or_default(),
         };
-        if ["all", "swarm", profiles::DEFAULT].contains(&&*self.faults) {
+        if ["all", "swarm", profiles::DEFAULT].contains(&self.faults()) {
             kinds.extend(system.settings().own_kinds());
         }
         kinds
@@ -145,7 +150,7 @@ impl PlanArgs {
             .filter(|info| self.is_possible(info, system, site));
         let possible: Vec<String> = possible.map(|info| info.name.to_owned()).collect();
         let unnamed = |kinds| Recipe { all: false, ..Recipe::from(kinds) };
-        let mut recipe = match (self.faults.as_str(), Profile::named(&self.faults)) {
+        let mut recipe = match (self.faults(), Profile::named(self.faults())) {
             ("none", _) => Recipe::from(Vec::new()),
             ("all", _) => unnamed(possible),
             ("swarm", _) => unnamed(profiles::swarm(seed, &possible)),
@@ -182,6 +187,18 @@ impl PlanArgs {
             }
             (list, None) => Recipe::from(named_kinds(list, system, site)?),
         };
+        let is_tuned = self.fault_every.is_some()
+            || self.fault_for.is_some()
+            || self.fault_intensity.is_some();
+        if recipe.aim == Aim::Combined && is_tuned {
+            return Err(usage(
+                format!(
+                    "--faults {}: these faults have their own times and strengths",
+                    self.faults()
+                ),
+                "leave out --fault-every, --fault-for and --fault-intensity, or change them in a plan",
+            ));
+        }
         if let Some(Times(every_ms)) = &self.fault_every {
             recipe.every_ms = Some(every_ms.clone());
         }

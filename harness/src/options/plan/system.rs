@@ -25,7 +25,14 @@ impl PlanArgs {
             name if is_cluster_file(name) => {
                 let mut own = [self.of_quorum(), self.of_raft(), self.of_etcd()].concat();
                 own.push(("--bug", self.bug.is_some()));
-                let system = read_cluster_file(Path::new(name), nodes(USUAL_NODES)?)?;
+                let mut system = read_cluster_file(Path::new(name), nodes(USUAL_NODES)?)?;
+                if let SystemPlan::ClusterFile(settings) = &mut system {
+                    let usual = &settings.cluster.usual;
+                    if let Some(faults) = &usual.faults {
+                        self.usual_faults.get_or_init(|| faults.clone());
+                    }
+                    settings.nodes = usual.nodes.map_or(Ok(settings.nodes), nodes)?;
+                }
                 // A client program can be asked to delete a key.
                 let has_program = matches!(&system, SystemPlan::ClusterFile(settings) if settings.cluster.http.is_none());
                 own.retain(|(flag, _)| *flag != "--deletes" || !has_program);

@@ -5,6 +5,7 @@
 //! another interval moves no kind and another kind no time. What a recipe can be called by a name
 //! is in [`profiles`]; what a schedule as a whole does to the cluster in [`outage`].
 
+mod combos;
 pub mod outage;
 pub mod packet;
 pub mod profiles;
@@ -65,6 +66,8 @@ pub enum Aim {
     Majority,
     /// Whoever is at a point where nodes were crashed least often.
     CrashPoint,
+    /// Whom each step of a combination of faults names. The combinations bring their own times.
+    Combined,
 }
 
 /// How long the faults of a schedule last.
@@ -111,6 +114,9 @@ pub fn draw(
     }
     let latency_ms = topology.map_or(0, Topology::farthest_us).div_ceil(1_000);
     let slot_ms = system.settings().settles_in_ms(latency_ms);
+    if recipe.aim == Aim::Combined {
+        return combos::draw(seed, (system, slot_ms), timing, &recipe.kinds);
+    }
     let rhythm = system.settings().rhythm();
     let mut times = generator(seed, "schedule.times");
     let periods = draw_hours(&mut times, timing, recipe, (slot_ms, rhythm));
@@ -188,7 +194,7 @@ fn aims_of(
 ) -> Vec<Option<TargetChoice>> {
     let majority = nodes.len() / 2 + 1;
     let n_together = match aim {
-        Aim::Drawn => return vec![None],
+        Aim::Drawn | Aim::Combined => return vec![None],
         Aim::Leader => return vec![Some(TargetChoice::Leader)],
         Aim::CrashPoint => return vec![Some(TargetChoice::Source)],
         Aim::OneNode => return vec![Some(TargetChoice::Node(one_node.to_owned()))],

@@ -62,8 +62,10 @@ enum Ended {
 pub(super) async fn drive(mut course: Course) {
     let mut next = None;
     let mut gives_up = None;
-    for node in 0.. {
-        let node = (course.number as usize + node) % course.nodes.len().max(1);
+    // Every third feed is of one sort, and those of a sort begin on different nodes.
+    let first = (course.number + course.number / 3) as usize;
+    for node in first.. {
+        let node = node % course.nodes.len().max(1);
         let Some(node) = course.nodes.get(node).cloned() else { return };
         if course.open(&node, &mut next).await == Ended::Silent {
             return;

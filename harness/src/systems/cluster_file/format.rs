@@ -13,6 +13,7 @@ use super::log_table::LogTable;
 use super::own_faults::OwnFault;
 use super::promise::{Lease, Promise};
 use super::span::Span;
+use super::usual::Usual;
 use crate::codec::{SCHEMA, Written};
 use crate::parse::fault::fault_info;
 use crate::parse::typo::suggested;
@@ -106,6 +107,9 @@ pub struct ClusterFile {
     /// Most operations per second that a cluster in `nodes` is asked. If left out: 100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<u32>,
+    /// What a run does where the command line does not say it.
+    #[serde(default, skip_serializing_if = "Usual::is_empty")]
+    pub usual: Usual,
     /// Lines of the nodes' logs that are looked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<LogTable>,
@@ -184,6 +188,7 @@ impl ClusterFile {
             _ => {}
         }
         self.define_faults()?;
+        self.usual.validate()?;
         self.log.as_ref().map_or(Ok(()), LogTable::validate)?;
         // They may come after faults of the file's own.
         self.known.iter().try_for_each(KnownBug::validate)?;
@@ -241,6 +246,7 @@ impl ClusterFile {
             ("members", self.members.is_some()),
             ("tls", self.tls),
             ("log", self.log.is_some()),
+            ("usual.nodes", self.usual.nodes.is_some()),
         ];
         if let Some((field, _)) = started.iter().find(|(_, is_said)| *is_said) {
             return Err(format!(

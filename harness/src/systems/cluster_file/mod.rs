@@ -26,6 +26,7 @@ mod tested;
 mod told_error;
 mod transactions;
 mod trial;
+mod usual;
 mod version;
 mod words;
 

@@ -18,6 +18,10 @@ const LEVELS: [&str; 9] = ["ser", "si", "rr", "rc", "pl-2", "causal", "prefix", 
 /// What feeds may leave out of their promise.
 const FEEDS: [&str; 3] = ["at-least-once", "coalesced", "per-key"];
 
+/// The name of feeds in a table, and the word for those that leave nothing out.
+const FEED: &str = "feed";
+const EXACTLY_ONCE: &str = "exactly-once";
+
 /// The one before which nothing stands: causal consistency without the order of each client.
 const TRANSITIVE: &str = "transitive";
 
@@ -68,8 +72,12 @@ impl TryFrom<Said> for Promise {
             return Err("`promises` names no workload".into());
         }
         for (workload, word) in &each {
+            if workload == FEED {
+                check_feeds(word)?;
+                continue;
+            }
             let words = words_of(workload).ok_or_else(|| {
-                let all: Vec<&str> = workloads().collect();
+                let all: Vec<&str> = workloads().chain([FEED]).collect();
                 format!("`promises.{workload}`: unknown workload; choose of {}", all.join(", "))
             })?;
             let is_level = words.contains(&LEVELS[0])
@@ -92,6 +100,17 @@ impl From<Promise> for Said {
             one => Said::Word(one.name().to_owned()),
         }
     }
+}
+
+/// Feeds leave nothing out of their promise, or one or more things.
+fn check_feeds(words: &str) -> Result<(), String> {
+    if words == EXACTLY_ONCE || words.split(' ').all(|word| FEEDS.contains(&word)) {
+        return Ok(());
+    }
+    Err(format!(
+        "`promises.{FEED}` is `{words}`: choose {EXACTLY_ONCE}, or any of {} with spaces between them",
+        FEEDS.join(", ")
+    ))
 }
 
 /// The names of all workloads, registers first.
@@ -158,7 +177,15 @@ impl Promise {
 
     /// What feeds do not promise, if the file says it.
     pub(crate) fn of_feeds(&self) -> Option<&str> {
-        FEEDS.into_iter().find(|word| *word == self.name())
+        match self {
+            Promise::Each(_) => self.word_of(FEED).filter(|word| *word != EXACTLY_ONCE),
+            one => FEEDS.into_iter().find(|word| *word == one.name()),
+        }
+    }
+
+    /// Whether a table names feeds.
+    pub(crate) fn has_feeds(&self) -> bool {
+        matches!(self, Promise::Each(each) if each.contains_key(FEED))
     }
 
     /// The isolation level of transactions, if the file names one.
@@ -223,6 +250,7 @@ impl JsonSchema for Promise {
             .chain(objects)
             .collect();
         let each: Map<String, Value> = workloads()
+            .chain([FEED])
             .map(|name| (name.to_owned(), serde_json::json!({ "type": "string" })))
             .collect();
         json_schema!({ "anyOf": [

@@ -2,11 +2,19 @@
 
 use std::time::Duration;
 
+use rand::RngExt;
 use serde_json::{Value, json};
 use squall_workloads::{Ended, ErrorNote, Micro, Outcome, Purpose, Seen, Transaction};
 
 use super::answer::Answer;
 use super::http_client::seen_in;
+use crate::seed::generator;
+
+/// How long some transactions wait between their steps, so that short ones commit while they run.
+const WAIT: Duration = Duration::from_millis(10);
+
+/// One among so many transactions waits.
+const LONG_AMONG: u32 = 4;
 
 /// A transaction, or an operation on a queue or a lock, as a program reads it.
 pub(super) fn question(transaction: &Transaction, node: &str, deadline: Duration) -> String {
@@ -26,14 +34,30 @@ fn line(transaction: &Transaction, node: &str, deadline: Duration) -> String {
             _ => json!(["r", key, null]),
         }
     };
-    json!({
+    let mut line = json!({
         "f": "txn",
         "type": type_of(transaction),
         "value": transaction.micros().iter().map(step).collect::<Vec<_>>(),
         "node": node,
         "timeout": deadline.as_secs_f64(),
-    })
-    .to_string()
+    });
+    if is_long(transaction) {
+        line["wait"] = WAIT.min(deadline / 20).as_secs_f64().into();
+    }
+    line.to_string()
+}
+
+/// Whether a transaction waits between its steps. That follows from what it does, so it is the same in
+/// every run of a seed.
+fn is_long(transaction: &Transaction) -> bool {
+    let steps = transaction.micros().iter().map(|micro| match micro {
+        Micro::Write { value, .. } | Micro::Append { value, .. } => *value as u64,
+        Micro::Add { amount, .. } => amount.unsigned_abs(),
+        _ => micro.key().bytes().map(u64::from).sum(),
+    });
+    let drawn = steps.fold(0, |sum: u64, step| sum.wrapping_mul(31).wrapping_add(step));
+    transaction.micros().len() > 1
+        && generator(drawn, "transaction.wait").random_ratio(1, LONG_AMONG)
 }
 
 /// An operation on a queue or a lock as a program reads it.
@@ -129,7 +153,8 @@ mod tests {
     #[test]
     fn a_transaction_is_one_line() {
         let line = line(&transaction(), "n2", Duration::from_secs(1));
-        let line: Value = serde_json::from_str(&line).expect("a line is JSON");
+        let mut line: Value = serde_json::from_str(&line).expect("a line is JSON");
+        line.as_object_mut().expect("a line is an object").remove("wait");
         let expected = json!({
             "f": "txn", "type": "list", "node": "n2", "timeout": 1.0,
             "value": [["append", "x", 1], ["r", "x", null], ["r", "y", null]],
@@ -139,6 +164,18 @@ mod tests {
         let line = super::line(&transfer, "n2", Duration::from_secs(1));
         assert!(line.contains(r#"[["add","a",-5,100],["add","b",5,100]]"#), "{line}");
         assert!(line.contains(r#""type":"account""#), "{line}");
+    }
+
+    #[test]
+    fn a_quarter_of_the_transactions_wait_between_their_steps() {
+        let waits = |steps: Vec<Micro>| {
+            line(&Transaction::new(steps), "n1", Duration::from_secs(1)).contains(r#""wait":0.01"#)
+        };
+        let append = |value| Micro::Append { key: "x".into(), value };
+        let read = || Micro::ReadList { key: "y".into() };
+        let long = (1..=1_000).filter(|value| waits(vec![read(), append(4 * value)])).count();
+        assert!((200..300).contains(&long), "{long}");
+        assert!(!(1..100).any(|value| waits(vec![append(value)])), "one step has no between");
     }
 
     #[test]

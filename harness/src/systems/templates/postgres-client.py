@@ -7,7 +7,6 @@ read count on every node. The primary does all others, and every second change d
 its disk: a power failure may undo it, so write `disclaims = ["power"]` into the file, too.
 """
 
-import itertools
 import json
 import re
 import subprocess
@@ -38,9 +37,7 @@ STEPS = {
 }
 TABLES = {"register": "kv", "list": "lists", "account": "accounts"}
 END = "-- end --"
-# Every fourth transaction waits between its steps, so that short ones commit while a long one runs.
-PAUSE = "do $$begin perform pg_sleep(0.01); end$$;"
-ARE_LONG = itertools.cycle([False, False, False, True])
+PAUSE = "do $$begin perform pg_sleep({wait}); end$$;"
 
 # Nothing was done when PostgreSQL says this.
 REFUSED = ("read-only transaction", "read-write mode during recovery", "is starting up")
@@ -94,10 +91,9 @@ def transact(node, op):
     sql = [f"begin; set transaction isolation level {LEVEL}, read {access};"]
     if REPLICAS and sum(changes) % 2:
         sql.append("set local synchronous_commit = off;")
-    is_long = next(ARE_LONG)
     for place, (f, key, value, *opening) in enumerate(op["value"]):
-        if place and is_long:
-            sql.append(PAUSE)
+        if place and "wait" in op:
+            sql.append(PAUSE.format(**op))
         step = {"key": key, "value": value, "table": table, "opening": "".join(map(str, opening))}
         sql.append(STEPS[f].format(**step))
     said = ask(node, "\n".join([*sql, "commit;"]))

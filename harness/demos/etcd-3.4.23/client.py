@@ -1,0 +1,1 @@
+../../src/systems/templates/etcd-client.py

@@ -1,0 +1,83 @@
+//! What clients do: the workload that the options name, or the usual one of the store.
+
+use anyhow::Result;
+use squall_workloads::{Kind, Options};
+
+use super::PlanArgs;
+use crate::exit::usage;
+use crate::plan::{MIXED, Mixed, WorkloadPlan, feeds};
+use crate::report::stdout;
+use crate::systems::SystemPlan;
+
+impl PlanArgs {
+    /// What clients do, and how many feeds are open beside them.
+    pub(super) fn workload_plan(
+        &self,
+        system: &SystemPlan,
+        seed: u64,
+    ) -> Result<(WorkloadPlan, u32)> {
+        let options = self.load(system, seed);
+        let name = self.workload.as_deref().unwrap_or_else(|| usual(system, &options));
+        let (name, feeds) = feeds::of_workload(name, self.feeds, system, self.workload.is_none());
+        if name == MIXED {
+            if system.settings().is_elsewhere() {
+                return Err(usage(
+                    "--workload mixed: a cluster that runs already is asked for one kind of work at a time",
+                    "",
+                ));
+            }
+            return Ok((Mixed::draw(system, &options, seed).into(), feeds));
+        }
+        let workload = WorkloadPlan::named(name, options).ok_or_else(|| {
+            usage(format!("--workload {name}: unknown workload"), "see `squall list workloads`")
+        })?;
+        Ok((workload, feeds))
+    }
+
+    /// How many clients there are, and how they ask.
+    fn load(&self, system: &SystemPlan, seed: u64) -> Options {
+        let rate = match system.settings().rate_max() {
+            Some(most) if self.rate == 0 => most,
+            Some(most) => self.rate.min(most),
+            None => self.rate,
+        };
+        if rate != self.rate && self.rate != Options::default().rate {
+            stdout::note(&format!(
+                "the cluster is asked {rate} times a second; `rate` in its file allows more"
+            ));
+        }
+        Options {
+            clients: self.clients,
+            clients_per_key: self.clients_per_key.min(self.clients),
+            keys_at_once: self.keys_at_once,
+            ops_per_key: self.ops_per_key,
+            rate,
+            reads_percent: self.reads,
+            cas_percent: self.cas,
+            deletes_percent: self.deletes,
+            retry: self.retry.into(),
+            seed,
+        }
+    }
+}
+
+/// The workload where none is named. A cluster file is asked for what it declares, and Squall's own
+/// stores for all that they can do. Options that count or shape operations describe one workload:
+/// `--clients 3` means three clients in all.
+fn usual<'a>(system: &'a SystemPlan, options: &Options) -> &'a str {
+    let settings = system.settings();
+    if let SystemPlan::ClusterFile(file) = system
+        && let Some(named) = &file.cluster.usual.workload
+    {
+        return named;
+    }
+    let is_own = matches!(system, SystemPlan::Quorum(_) | SystemPlan::Raft(_));
+    let is_shaped = *options != Options { seed: options.seed, ..Options::default() };
+    match settings.declared_workloads().as_deref() {
+        Some([first, _, ..]) if settings.is_elsewhere() => first,
+        Some([_, _, ..]) => MIXED,
+        Some([only]) => only,
+        None if is_own && !is_shaped => MIXED,
+        Some([]) | None => Kind::Register.name(),
+    }
+}

@@ -1,0 +1,195 @@
+//! The profile `combos`: faults that come together in ways which replicated stores get wrong.
+//!
+//! Faults that are drawn one by one rarely meet like this: a leader that is lost just as a stale follower
+//! returns, say. `combos.toml` lists them. None is made for one store, and each is dealt once before any
+//! comes again.
+
+use std::sync::LazyLock;
+
+use rand::RngExt;
+use serde::Deserialize;
+use serde_json::Value;
+use squall_nemeses::Fault;
+
+use super::when::When;
+use crate::codec::{self, Written};
+use crate::plan::{INJECTIONS_MAX, Injection, Timing, node_names};
+use crate::seed::{generator, shuffle};
+use crate::systems::SystemPlan;
+
+/// From the end of one combination to the begin of the next, in milliseconds.
+const REST_MS: std::ops::RangeInclusive<u64> = 250..=450;
+
+/// The takeover that the times of the table fit, in milliseconds.
+const TAKES_OVER_MS: u64 = 300;
+
+/// How long a store with such a takeover needs to settle.
+const SETTLES_IN_MS: u64 = 1_150;
+
+/// Most by which times are stretched, in percent: a minute then still has room for three combinations.
+const STRETCH_MAX: u64 = 700;
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Table {
+    combo: Vec<Combo>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Combo {
+    /// Nodes that it needs; three if it does not say.
+    nodes_min: Option<u32>,
+    /// How much longer than usual the store needs afterwards.
+    #[serde(default)]
+    rests_ms: u64,
+    step: Vec<Step>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Step {
+    at_ms: (u64, u64),
+    for_ms: (u64, u64),
+    when: Option<When>,
+    faults: Vec<Value>,
+}
+
+static COMBOS: LazyLock<Vec<Combo>> = LazyLock::new(|| {
+    let table = Written::toml(include_str!("combos.toml")).and_then(|text| text.read::<Table>());
+    table.expect("a test reads the table").combo
+});
+
+/// By how many percent the times of the table are stretched for a store.
+fn stretch(system: &SystemPlan, slot_ms: u64) -> u64 {
+    let percent = match system.settings().rhythm() {
+        Some(rhythm) => 100 * rhythm.takes_over_ms / TAKES_OVER_MS,
+        None => 100 * slot_ms / SETTLES_IN_MS,
+    };
+    percent.clamp(100, STRETCH_MAX)
+}
+
+/// A fault of the table, with all its times stretched.
+fn stretched(fault: &Value, percent: u64) -> Fault {
+    fn walk(value: &mut Value, percent: u64) {
+        for (name, field) in value.as_object_mut().into_iter().flatten() {
+            match field.as_u64().filter(|_| name.ends_with("_us") || name.ends_with("_ms")) {
+                Some(time) => *field = (time * percent / 100).into(),
+                None => walk(field, percent),
+            }
+        }
+    }
+    let mut fault = fault.clone();
+    walk(&mut fault, percent);
+    codec::from_value(&fault).expect("a test reads every fault of the table")
+}
+
+/// Draws as many combinations of these kinds as fit into the storm. A store settles in `slot_ms`.
+///
+/// # Errors
+/// If none fits the system or the time.
+pub(super) fn draw(
+    seed: u64,
+    (system, slot_ms): (&SystemPlan, u64),
+    timing: &Timing,
+    kinds: &[String],
+) -> Result<Vec<Injection>, String> {
+    let (percent, capabilities) = (stretch(system, slot_ms), system.capabilities());
+    let is_possible = |fault: &Fault| {
+        kinds.iter().any(|kind| kind == fault.kind())
+            && fault.asks().needs().iter().all(|need| capabilities.contains(need))
+    };
+    let faults_of = |step: &Step| {
+        let all = step.faults.iter().map(|fault| stretched(fault, percent));
+        all.filter(is_possible).collect::<Vec<Fault>>()
+    };
+    let fits = |combo: &&Combo| {
+        system.nodes() >= combo.nodes_min.unwrap_or(3)
+            && combo.step.iter().all(|step| !faults_of(step).is_empty())
+    };
+    let all: Vec<&Combo> = COMBOS.iter().filter(fits).collect();
+    let returns_ms = system.settings().rhythm().map_or(0, |rhythm| rhythm.returns_ms);
+    let mut rng = generator(seed, "schedule.combos");
+    let (mut at_ms, end_ms) = (timing.warm_up_ms, timing.warm_up_ms + timing.storm_ms);
+    let (mut schedule, mut round) = (Vec::new(), Vec::new());
+    while schedule.len() < INJECTIONS_MAX - 3 {
+        if round.is_empty() {
+            round.clone_from(&all);
+            shuffle(&mut round, &mut rng);
+        }
+        // Near the end, a shorter one may still have room.
+        let length_ms = |combo: &Combo| {
+            let ends = combo.step.iter().map(|step| step.at_ms.1 + step.for_ms.1);
+            ends.max().unwrap_or(0) * percent / 100
+        };
+        let next = round.iter().rposition(|combo| at_ms + length_ms(combo) <= end_ms);
+        let Some(combo) = next.map(|place| round.remove(place)) else { break };
+        let began_ms = at_ms;
+        for step in &combo.step {
+            let mut time = |(least, most)| rng.random_range(least..=most) * percent / 100;
+            let (own_ms, for_ms) = (began_ms + time(step.at_ms), time(step.for_ms));
+            let mut faults = faults_of(step);
+            let mut fault = faults.swap_remove(rng.random_range(0..faults.len()));
+            if let Some(order) = fault.open_order() {
+                *order = node_names(system.nodes());
+                shuffle(order, &mut rng);
+            }
+            let (id, when) = (schedule.len() as u64, step.when.clone());
+            schedule.push(Injection { id, at_ms: own_ms, for_ms, when, fault, struck: None });
+            at_ms = at_ms.max(own_ms + for_ms);
+        }
+        at_ms += rng.random_range(REST_MS) + returns_ms.max(combo.rests_ms * percent / 100);
+    }
+    match (schedule.is_empty(), all.is_empty()) {
+        (false, _) => Ok(schedule),
+        (true, true) => Err(format!("no combination of faults fits {}", system.name())),
+        (true, false) => Err(format!(
+            "the storm of {} ms has no room for a combination of faults; use a longer --time",
+            timing.storm_ms
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::options::plan::of_words;
+    use crate::plan::Plan;
+    use crate::plan::schedule::profiles::Profile;
+
+    fn plan(words: &str) -> Plan {
+        let words = format!("{words} --faults combos");
+        of_words(&words.split(' ').map(str::to_owned).collect::<Vec<_>>()).expect("a valid plan")
+    }
+
+    #[test]
+    fn the_profile_lists_the_kinds_of_the_table() {
+        let faults = COMBOS.iter().flat_map(|combo| &combo.step).flat_map(|step| &step.faults);
+        let kinds: BTreeSet<&str> = faults.map(|fault| stretched(fault, 100).kind()).collect();
+        let listed = Profile::named("combos").expect("it is a profile").kinds;
+        assert_eq!(kinds, listed.iter().copied().collect());
+    }
+
+    #[test]
+    fn every_store_gets_faults_that_it_can_take_and_that_overlap() {
+        for store in ["raft", "raft --nodes 5", "quorum", "etcd", "etcd --nodes 1"] {
+            for seed in 0..20 {
+                let plan = plan(&format!("{store} --seed {seed} --time 30s"));
+                let overlap = |two: &[Injection]| two[1].at_ms < two[0].at_ms + two[0].for_ms;
+                assert!(plan.schedule.windows(2).any(overlap), "{store}, seed {seed}");
+                assert_eq!(Plan::from_json(&plan.to_json()), Ok(plan), "{store}, seed {seed}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_slow_store_gets_slow_faults() {
+        let delay =
+            serde_json::json!({ "delay": { "on": "everywhere", "quality": { "delay_us": 30 } } });
+        assert_eq!(codec::value(&stretched(&delay, 300))["delay"]["quality"]["delay_us"], 90);
+        let faults = |store: &str| plan(&format!("{store} --seed 1 --time 60s")).schedule.len();
+        assert!(faults("etcd") < faults("raft"));
+    }
+}

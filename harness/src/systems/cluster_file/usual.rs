@@ -1,0 +1,34 @@
+//! `[usual]` of a cluster file: the test that `squall run FILE` is without further options.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// What a run does where the command line does not say it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Usual {
+    /// As `--nodes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<u32>,
+    /// As `--workload`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workload: Option<String>,
+    /// As `--faults`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub faults: Option<String>,
+}
+
+impl Usual {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Usual::default()
+    }
+
+    /// Checks the number. Whoever draws a plan knows the names.
+    pub(super) fn validate(&self) -> Result<(), String> {
+        match self.nodes {
+            Some(0) => Err("`usual.nodes` is 0: a cluster has at least one node".into()),
+            _ => Ok(()),
+        }
+    }
+}
