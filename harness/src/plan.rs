@@ -35,7 +35,7 @@ use squall_nemeses::{Fault, FaultInfo, Ground, Mechanism, NetworkKind, Struck, T
 use squall_workloads::Retry;
 
 pub use self::kinds::{impossible, left_out};
-pub(crate) use self::mixed::{LastPart, MIXED};
+pub(crate) use self::mixed::{LastPart, MIXED, POSTED};
 pub use self::mixed::{Mixed, OpenPart};
 use self::schedule::Recipe;
 pub use self::script::{Scripted, Word};

@@ -256,7 +256,12 @@ fn replay_workloads(
 ) -> Result<(Verdict, String)> {
     let workloads = workloads(history).filter(|all| all.len() == lines.len() && !all.is_empty());
     let workloads = workloads.ok_or_else(|| wrong(path, 1, "the history has other workloads"))?;
-    let sections: Vec<Section> = parsed(path, lines)?;
+    let section = |(number, line): &(u64, String)| {
+        let said =
+            |error| wrong(path, *number, &format!("this is not the proof of a workload: {error}"));
+        serde_json::from_str::<Section>(line).map_err(said)
+    };
+    let sections = lines.iter().map(section).collect::<Result<Vec<_>>>()?;
     let (mut verdicts, mut what) = (Vec::new(), plural(lines.len() as u64, "workload"));
     for (number, ((name, own), section)) in (2..).zip(workloads.iter().zip(sections)) {
         let declared = ModelChoice::declared(own);

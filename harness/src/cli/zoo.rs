@@ -80,8 +80,8 @@ pub(super) fn visit(args: &ZooArgs) -> Result<u8> {
         folder: folder.clone(),
     };
     let visit = zoo::visit_with(&options, args.hints)
-    // A visit that never began leaves nothing.
-    .inspect_err(|_| drop(std::fs::remove_dir(&folder)))?;
+        // A visit that never began leaves nothing.
+        .inspect_err(|_| drop(std::fs::remove_dir(&folder)))?;
     stdout::print(if args.json { &visit.json } else { &visit.text });
     stdout::note(&format!("kept in {}", folder.display()));
     Ok(match args.expect {

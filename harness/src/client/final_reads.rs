@@ -18,7 +18,7 @@ use squall_workloads::{Argument, Function, Micro, Operation, Request, Transactio
 pub(crate) const MORE_FOR: Duration = Duration::from_millis(1_500);
 
 /// What one node is asked for.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Share {
     pub(crate) node: String,
     /// Reads that must succeed.

@@ -28,6 +28,7 @@ pub use self::latency::LatencyRow;
 use self::success::Successes;
 pub use self::success::{FirstSuccess, Share};
 use super::crash_points::Lost;
+use crate::plan::POSTED;
 
 /// Under which name the clients' own counters stand in the history.
 const CLIENTS: &str = "clients";
@@ -232,12 +233,15 @@ fn faults(history: &History, timeline: &Timeline) -> Vec<FaultRow> {
         let seats = header.extra.get("seats").and_then(Value::as_u64).filter(|seats| *seats > 0)?;
         Some((seats, u64::from(header.clients)))
     });
+    // A writer that stays at a follower is refused for ever, and that is no outage.
+    let posted = history.header.as_ref().and_then(|header| header.extra.get(POSTED)?.as_array());
+    let is_posted = |seat: u64| posted.is_some_and(|seats| seats.contains(&seat.into()));
     // A client goes on as process + seats after each unknown outcome; seats beyond the clients only
     // do final reads.
     let client_of = |process| {
         stride
             .map(|(seats, clients)| (process % seats, clients))
-            .filter(|(seat, clients)| seat < clients)
+            .filter(|(seat, clients)| seat < clients && !is_posted(*seat))
             .map(|(seat, _)| seat)
     };
     let successes = Successes::of(&history.operations, client_of);

@@ -20,6 +20,9 @@ use crate::tasks;
 /// back.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
+/// After so long a node that refuses a read, and may, is not asked for it any more.
+const REFUSES_FOR: Duration = Duration::from_secs(2);
+
 /// Reads of a share for which another reader pays: a client program takes a tenth of a second to
 /// start.
 const READS_PER_READER: usize = 200;
@@ -80,6 +83,7 @@ pub(super) async fn read_everything(
     let is_asked = |member: &&Member| drivers.contains_key(&member.id);
     let asked: Vec<&Member> = live.iter().filter(is_asked).collect();
     let names: Vec<String> = asked.iter().map(|member| member.id.clone()).collect();
+    let patience = Limits { began, bound, may_be_refused: !probes.is_empty() };
     let mut reading = Vec::new();
     for share in shares(&names) {
         count.all.fetch_add(share.must.len() as u64, Ordering::Relaxed);
@@ -87,13 +91,41 @@ pub(super) async fn read_everything(
         let mut driver = drivers.remove(&share.node);
         for part in share.split(readers as usize, READS_PER_READER) {
             let driver = driver.take().unwrap_or_else(|| open(member));
-            reading.push(tasks::spawn(read_all(driver, part, (began, bound), Arc::clone(count))));
+            reading.push(tasks::spawn(read_all(driver, part, patience, Arc::clone(count))));
         }
     }
-    for reader in reading {
-        // A reader that panicked leaves reads missing, which the judge reports as vacuous.
-        let _ = reader.await;
+    // A node may stop leading after it was asked. What it refuses goes to the next one.
+    while !reading.is_empty() {
+        let (mut readers, mut left) = (Vec::new(), Vec::new());
+        for reader in std::mem::take(&mut reading) {
+            // A reader that panicked leaves reads missing, which the judge reports as vacuous.
+            let Ok((driver, refused)) = reader.await else { continue };
+            readers.push((refused.is_empty(), driver));
+            left.extend(refused);
+        }
+        if left.is_empty() {
+            return;
+        }
+        // Where nobody serves, all of them go on trying.
+        if readers.iter().any(|(serves, _)| *serves) {
+            readers.retain(|(serves, _)| *serves);
+        }
+        let all = Share { node: String::new(), must: left, one_is_enough: false, more: Vec::new() };
+        let mut parts = all.split(readers.len(), 1).into_iter();
+        for (_, driver) in readers {
+            let part = parts.next().unwrap_or_default();
+            reading.push(tasks::spawn(read_all(driver, part, patience, Arc::clone(count))));
+        }
     }
+}
+
+/// For how long reads are tried.
+#[derive(Clone, Copy)]
+struct Limits {
+    began: Instant,
+    bound: Duration,
+    /// Whether a node that does not lead may refuse for ever.
+    may_be_refused: bool,
 }
 
 /// Asks every node for one of these, and leaves those out that refuse and do not lead, as soon as any other
@@ -133,36 +165,46 @@ async fn leave_out_refusing(
     }
 }
 
+/// Reads a share; returns the reads that are left because the node refuses them.
 async fn read_all(
     mut driver: Driver,
     share: Share,
-    (began, bound): (Instant, Duration),
+    Limits { began, bound, may_be_refused }: Limits,
     count: Arc<ReadCount>,
-) {
+) -> (Driver, Vec<Request>) {
     if share.one_is_enough {
         for task in share.must.iter().cycle() {
             match driver.attempt(task).await {
-                Ok(Outcome::Ok(_)) | Err(_) => return,
+                Ok(Outcome::Ok(_)) | Err(_) => break,
                 Ok(_) if began.elapsed() < bound => tokio::time::sleep(RETRY_PAUSE).await,
-                Ok(_) => return,
+                Ok(_) => break,
             }
         }
+        return (driver, Vec::new());
     }
-    for task in share.must {
+    for (place, task) in share.must.iter().enumerate() {
+        let asked = Instant::now();
         loop {
-            match driver.attempt(&task).await {
+            match driver.attempt(task).await {
                 Ok(Outcome::Ok(_)) => {
                     count.done.fetch_add(1, Ordering::Relaxed);
                     break;
                 }
-                Ok(_) if began.elapsed() < bound => tokio::time::sleep(RETRY_PAUSE).await,
-                Ok(_) | Err(_) => return,
+                Ok(_) if began.elapsed() >= bound => return (driver, Vec::new()),
+                Ok(Outcome::Failed(note))
+                    if may_be_refused && note.kind == REFUSED && asked.elapsed() > REFUSES_FOR =>
+                {
+                    return (driver, share.must[place..].to_vec());
+                }
+                Ok(_) => tokio::time::sleep(RETRY_PAUSE).await,
+                Err(_) => return (driver, Vec::new()),
             }
         }
     }
     for task in share.more {
         if began.elapsed() >= MORE_FOR || driver.attempt(&task).await.is_err() {
-            return;
+            break;
         }
     }
+    (driver, Vec::new())
 }

@@ -19,6 +19,7 @@ pub(super) const DEMOS: &[(&str, &[File])] = &[
     demo!("postgres-14.3": "gate.toml" "postgres.toml" "client.py" "found.jsonl"),
     demo!("etcd-3.4.3": "gate.toml" "plan.toml" "found.jsonl"),
     demo!("etcd-3.5.1": "gate.toml" "plan.toml" "found.jsonl"),
+    demo!("etcd-3.4.23": "gate.toml" "etcd.toml" "client.py" "found.jsonl"),
 ];
 
 /// The files of the demo that a user names.

@@ -7,6 +7,9 @@ use squall_checker::history::parts::{PARTS, Part};
 use crate::codec;
 use crate::plan::{PROMISES, Plan, WorkloadPlan};
 
+/// The field of a header that lists the seats of clients which stay at their nodes.
+pub(crate) const POSTED: &str = "posted";
+
 impl Plan {
     /// The seats of each workload: those of its clients, and those of its final readers. `seats` counts
     /// all.
@@ -41,6 +44,11 @@ impl Plan {
             }
         }
         let mut says = self.says_of(&self.workload);
+        if let WorkloadPlan::Mixed(mixed) = &self.workload {
+            let posted = mixed.0.iter().zip(mixed.clients()).filter(|(strand, _)| strand.posted);
+            let seats: Vec<u32> = posted.flat_map(|(_, clients)| clients).collect();
+            says.extend((!seats.is_empty()).then(|| (POSTED.to_owned(), seats.into())));
+        }
         match &parts[..] {
             [only] if !only.unpromised => {
                 if only.workload != self.workload.name() {

@@ -22,6 +22,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use squall_workloads::Retry;
 
+pub(crate) use self::header::POSTED;
 pub(crate) use self::open::LastPart;
 pub use self::open::OpenPart;
 use super::{Bind, Plan, WorkloadPlan};

@@ -149,7 +149,9 @@ pub fn draw(
             shuffle(&mut round, &mut kinds);
         }
         let kind = round.pop().expect("a round was just dealt");
-        let aim = if hunts && place % 4 != 3 { Aim::Leader } else { recipe.aim };
+        // A power failure loses most where several nodes have it at once.
+        let is_blackout = matches!(kind.as_str(), "power" | "torn");
+        let aim = if hunts && place % 4 != 3 && !is_blackout { Aim::Leader } else { recipe.aim };
         for aim in aims_of(aim, &nodes, &one_node, &mut aims) {
             dice.aim = aim;
             schedule.push(Injection {

@@ -80,7 +80,7 @@ def ask(node, op, concern):
         if not said["ok"]:
             return {"failed": said["errmsg"]}
         found = said["cursor"]["firstBatch"]
-        return {"ok": found[0]["v"] if found else None}
+        return {"ok": found[0]["v"] if found else [] if table == "set" else None}
     operators = {("write", "register"): "$set", ("add", "set"): "$push", ("add", "counter"): "$inc"}
     if (op["f"], table) not in operators:
         return {"failed": "unknown function " + op["f"]}
