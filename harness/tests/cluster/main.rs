@@ -20,6 +20,7 @@ mod kv;
 mod limits;
 mod links;
 mod live;
+mod mixed;
 mod old_kernel;
 mod online;
 mod places;

@@ -19,3 +19,4 @@ mod releases;
 mod sim;
 mod transaction_files;
 mod usage;
+mod usual;

@@ -235,3 +235,20 @@ fn forget_nodes(value: &mut Value, names: &[String]) {
         _ => {}
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::plan::of_words;
+
+    #[test]
+    fn of_several_workloads_each_can_be_left_out_until_one_is_left() {
+        let plan = of_words(&["raft".into(), "--seed=1".into()]).expect("a plan");
+        let is_other = |cut: &Cut| matches!(cut, Cut::Workload(label) if label != "bank");
+        let others: Vec<Cut> =
+            cuts(&plan, &Clue::default(), false).into_iter().filter(is_other).collect();
+        let (smaller, done) = without_all(&plan, &others);
+        assert_eq!((smaller.workload.name(), done), ("bank", others));
+        assert_eq!(Plan::from_json(&smaller.to_json()), Ok(smaller));
+    }
+}

@@ -3,6 +3,7 @@
 //! by a verdict that nobody can explain.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -28,12 +29,17 @@ const ROUNDS: usize = 2;
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// What the keys of trials are called, or begin with.
+const KEY: &str = "squall-trial";
+
 /// Tries what is asked of the cluster; any node may serve.
 pub(super) async fn of(system: &Described, members: &[Member], work: &ClientWork) -> Result<()> {
     if let Some(kind) = work.transactions {
-        return of_transactions(system, members, kind, usize::MAX).await;
+        return of_transactions(system, members, (kind, KEY), usize::MAX).await;
     }
-    let Err(error) = of_operations(system, members, work, usize::MAX).await else { return Ok(()) };
+    let Err(error) = of_operations(system, members, (work, KEY), usize::MAX).await else {
+        return Ok(());
+    };
     match does_instead(system, members).await {
         Some(kind) => {
             bail!("{error:#}; but the client does transactions: add `--workload {}`", kind.name())
@@ -44,9 +50,12 @@ pub(super) async fn of(system: &Described, members: &[Member], work: &ClientWork
 
 /// The same on a cluster that is known to serve: whoever refuses twice does not know what is asked.
 pub(super) async fn once(system: &Described, members: &[Member], work: &ClientWork) -> Result<()> {
+    // Such trials go on side by side, and a store may have one name space for all its objects.
+    static TRIALS: AtomicU32 = AtomicU32::new(1);
+    let key = &*format!("{KEY}{}", TRIALS.fetch_add(1, Ordering::Relaxed));
     match work.transactions {
-        Some(kind) => of_transactions(system, members, kind, ROUNDS).await,
-        None => of_operations(system, members, work, ROUNDS).await,
+        Some(kind) => of_transactions(system, members, (kind, key), ROUNDS).await,
+        None => of_operations(system, members, (work, key), ROUNDS).await,
     }
 }
 
@@ -56,8 +65,8 @@ async fn does_instead(system: &Described, members: &[Member]) -> Option<Transact
         // A process is tried by its first question, and this one may end at another.
         let programs = system.new_programs(members.first()?, Some(kind))?;
         for member in members {
-            let client = ProgramClient::new(Arc::clone(&programs), "trial", &member.id);
-            let outcome = attempt(Box::new(client), &change_and_read(kind).0.into()).await;
+            let mut client = ProgramClient::new(Arc::clone(&programs), "trial", &member.id);
+            let outcome = attempt(&mut client, &change_and_read(kind, KEY).0.into()).await;
             if matches!(outcome, Outcome::Ok(_)) {
                 return Some(kind);
             }
@@ -70,12 +79,11 @@ async fn does_instead(system: &Described, members: &[Member]) -> Option<Transact
 async fn of_operations(
     system: &dyn System,
     members: &[Member],
-    work: &ClientWork,
+    (work, key): (&ClientWork, &str),
     rounds: usize,
 ) -> Result<()> {
     let has = |function| work.functions.contains(&function);
     if has(Function::Read) {
-        let key = "squall-trial";
         expect((system, rounds), members, Operation::read(key), Some(Seen::Nothing)).await?;
         expect((system, rounds), members, Operation::write(key, 7), None).await?;
         expect((system, rounds), members, Operation::read(key), Some(Seen::Number(7))).await?;
@@ -86,14 +94,14 @@ async fn of_operations(
         }
     }
     if has(Function::ReadSet) {
-        let key = "squall-trial-set";
+        let key = &*format!("{key}-set");
         let add = Operation::new(Function::AddElement, key, Argument::Value(7));
         expect((system, rounds), members, add, None).await?;
         let read = Operation::new(Function::ReadSet, key, Argument::None);
         expect((system, rounds), members, read, Some(Seen::List(vec![7]))).await?;
     }
     if has(Function::ReadCounter) {
-        let key = "squall-trial-counter";
+        let key = &*format!("{key}-counter");
         let add = Operation::new(Function::Increment, key, Argument::Value(1));
         expect((system, rounds), members, add, None).await?;
         let read = Operation::new(Function::ReadCounter, key, Argument::None);
@@ -106,17 +114,21 @@ async fn of_operations(
 async fn of_transactions(
     system: &dyn System,
     members: &[Member],
-    kind: TransactionKind,
+    (kind, key): (TransactionKind, &str),
     rounds: usize,
 ) -> Result<()> {
-    let (change, read, seen) = change_and_read(kind);
+    let (change, read, seen) = change_and_read(kind, key);
+    if kind == TransactionKind::Lock {
+        // Only who holds a lock can give it back.
+        return expect_all((system, rounds), members, &[change.into(), read.into()], None).await;
+    }
     expect((system, rounds), members, change, None).await?;
     expect((system, rounds), members, read, Some(seen)).await
 }
 
 /// A change, a read of it, and what that is to see.
-fn change_and_read(kind: TransactionKind) -> (Transaction, Transaction, Seen) {
-    let key = || "squall-trial".into();
+fn change_and_read(kind: TransactionKind, name: &str) -> (Transaction, Transaction, Seen) {
+    let key = || name.into();
     match kind {
         TransactionKind::ListAppend => (
             Transaction::new([Micro::Append { key: key(), value: 7 }]),
@@ -134,7 +146,7 @@ fn change_and_read(kind: TransactionKind) -> (Transaction, Transaction, Seen) {
             Seen::Nothing,
         ),
         TransactionKind::Bank => (
-            Transaction::transfer(key(), "squall-trial-2".into(), 93, 100),
+            Transaction::transfer(key(), format!("{name}-2").into(), 93, 100),
             Transaction::balances([key()], 100),
             Seen::Number(7),
         ),
@@ -149,17 +161,34 @@ fn change_and_read(kind: TransactionKind) -> (Transaction, Transaction, Seen) {
 /// Asks one node after the other until one has served the task, and a read has seen what it is to
 /// see: replicas may lag for a moment.
 async fn expect(
-    (system, rounds): (&dyn System, usize),
+    asked: (&dyn System, usize),
     members: &[Member],
     request: impl Into<Request>,
     seen: Option<Seen>,
 ) -> Result<()> {
-    let request = request.into();
+    expect_all(asked, members, &[request.into()], seen).await
+}
+
+/// The same for requests that one client makes in a row.
+async fn expect_all(
+    (system, rounds): (&dyn System, usize),
+    members: &[Member],
+    requests: &[Request],
+    seen: Option<Seen>,
+) -> Result<()> {
     let limit = Patience::of_all(BOUND);
     let mut said = String::new();
     // A change is tried at one node after the other, and its value stays the same.
     for member in members.iter().cycle().take(members.len().saturating_mul(rounds)) {
-        match attempt(system.client(member, "trial"), &request).await {
+        let mut client = system.client(member, "trial");
+        let (mut request, mut outcome) = (&requests[0], Outcome::Ok(Seen::Nothing));
+        for next in requests {
+            if matches!(outcome, Outcome::Ok(_)) {
+                (request, outcome) = (next, attempt(&mut *client, next).await);
+            }
+        }
+        drop(client);
+        match outcome {
             Outcome::Ok(found) if seen.as_ref().is_none_or(|wanted| same(wanted, &found)) => {
                 return Ok(());
             }
@@ -190,7 +219,7 @@ async fn expect(
 
 /// Does a request once, and says what it saw. Of a transaction, the first step is the one that sees
 /// something.
-async fn attempt(mut client: Box<dyn StoreClient>, request: &Request) -> Outcome {
+async fn attempt(client: &mut dyn StoreClient, request: &Request) -> Outcome {
     let (outcome, seen) = match client.prepare(request, Stamp(1), ATTEMPT).await {
         Err(note) => (Outcome::Failed(note), Vec::new()),
         Ok(()) => client.perform(request, ATTEMPT).await,

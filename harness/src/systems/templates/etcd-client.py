@@ -1,4 +1,7 @@
-"""Asks etcd over its JSON gateway. Squall describes the lines in docs/client-program.md."""
+"""Asks etcd over its JSON gateway. Squall describes the lines in docs/client-program.md.
+
+    python3 etcd-client.py [progress]    each watch first asks how far it has come
+"""
 
 import base64
 import http.client
@@ -84,7 +87,8 @@ def watch(op):
     if "key" not in op:
         create["range_end"] = encode(last)
     node = http.client.HTTPConnection(op["node"], 2379)
-    node.request("POST", "/v3/watch", json.dumps({"create_request": create}))
+    asked = [{"create_request": create}] + [{"progress_request": {}}] * ("progress" in sys.argv)
+    node.request("POST", "/v3/watch", "\n".join(map(json.dumps, asked)))
     for line in node.getresponse():
         said = json.loads(line)["result"]
         revision = int(said["header"].get("revision", 0))

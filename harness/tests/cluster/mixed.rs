@@ -1,0 +1,77 @@
+//! Runs with several workloads: what is done with one workload can be done with them.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::common::{exit_code, have, sandbox_or_skip, skip};
+
+#[test]
+fn the_usual_run_of_raft_is_proved_exported_and_judged_by_a_model() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    let says = |args: &[&str], code: i32, words: &str| {
+        let said = squall.run(args);
+        assert_eq!(exit_code(&said), code, "{args:?}: {}", said.text());
+        assert!(said.text().contains(words), "{args:?} should say `{words}`: {}", said.text());
+        said.stdout
+    };
+    says(&["run", "raft", "--faults=none", "--time=3s", "--stop-on-violation"], 0, "8 workloads");
+    says(&["check", "latest", "--model=cas-register", "--proof=proof"], 0, "8 workloads");
+    says(&["check", "latest", "--verify=proof"], 0, "PROVED VALID  8 workloads");
+
+    // A proof that leaves out the sets proves nothing of the whole.
+    let proof = fs::read_to_string(squall.folder().join("proof")).expect("it was written");
+    let emptied = proof.lines().map(|line| {
+        let mut section: Value = serde_json::from_str(line).expect("a line is JSON");
+        if section["model"] == "set" {
+            section["proofs"] = Value::Array(Vec::new());
+            return format!("{section}\n");
+        }
+        format!("{line}\n")
+    });
+    fs::write(squall.folder().join("less"), emptied.collect::<String>()).expect("a file");
+    assert_ne!(exit_code(&squall.run(&["check", "latest", "--verify=less"])), 0);
+
+    assert!(!says(&["export", "latest"], 0, "the workload register").contains(":txn"));
+    assert!(!says(&["export", "latest", "--workload=list-append"], 0, ":txn").contains(":write"));
+    says(&["export", "latest", "--workload=queue"], 254, "register, counter, set");
+}
+
+#[test]
+fn each_node_has_a_client_that_only_reads_and_one_that_only_writes() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    let said = squall.run(&["run", "raft", "--faults=transfer", "--time=4s"]);
+    let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
+    let lines: Vec<Value> = history.lines().flat_map(serde_json::from_str).collect();
+    let seats = lines[0]["seats"].as_u64().expect("the header counts them");
+    let posts = lines[0]["posted"].as_array().expect("the header lists them").iter().map(|seat| {
+        let is_own = |line: &&Value| line["process"].as_u64().map(|it| it % seats) == seat.as_u64();
+        let asked =
+            lines.iter().filter(is_own).map(|line| format!("{} {}", line["node"], line["f"]));
+        let mut asked: Vec<String> = asked.map(|both| both.replace('"', "")).collect();
+        asked.dedup();
+        asked.join(", ")
+    });
+    let expected = ["n1 read", "n1 add", "n2 read", "n2 add", "n3 read", "n3 add"];
+    assert_eq!(posts.collect::<Vec<_>>(), expected, "{}", said.text());
+}
+
+#[test]
+fn final_reads_leave_a_node_that_calls_itself_the_leader_and_refuses() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    if !have("python3") {
+        return skip("python3 is missing");
+    }
+    assert_eq!(exit_code(&squall.run(&["init", "python"])), 0);
+    let edit = |name: &str, from: &str, to: &str| {
+        let path = squall.folder().join(name);
+        let text = fs::read_to_string(&path).expect("`init` wrote it");
+        assert!(text.contains(from), "{text}");
+        fs::write(path, text.replace(from, to)).expect("a file");
+    };
+    edit("python.toml", "client =", "leader = \"test $NODE != n3\"\nclient =");
+    let refusal = "    if op['node'] == 'n2':\n        print('{\"failed\": \"not now\"}', flush=True)\n        continue\n";
+    edit("client.py", "    node = http", &format!("{refusal}    node = http"));
+    let said = squall.run(&["run", "python.toml", "--faults=none", "--time=3s"]);
+    assert_eq!(exit_code(&said), 0, "{}", said.text());
+}
