@@ -36,6 +36,7 @@ use crate::report::stdout;
 use crate::seed::draw_seed;
 use crate::systems::cluster_file::START_BOUND_MS;
 use crate::systems::quorum_extras::Extras;
+use crate::systems::rhythm::Rhythm;
 use crate::systems::{SystemPlan, quorum, raft};
 
 /// Options that decide a plan.
@@ -449,6 +450,7 @@ impl PlanArgs {
         let mut timing = Timing::of(self.length_ms(&system, &faults), self.operation_timeout);
         if matches!(system, SystemPlan::ClusterFile(_)) {
             timing.start_bound_ms = START_BOUND_MS;
+            timing.recovery_bound_ms += system.settings().rhythm().map_or(0, Rhythm::patience_ms);
         }
         let mut plan = Plan::draw(Options {
             seed,

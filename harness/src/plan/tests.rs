@@ -131,6 +131,7 @@ fn a_plan_by_hand_may_leave_out_what_has_a_usual_value() {
             name.to_owned(),
             "--seed=7".into(),
             "--faults=none".into(),
+            "--workload=register".into(),
         ])
         .expect("a plan")
     };

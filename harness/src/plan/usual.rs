@@ -93,7 +93,7 @@ fault = { kill = { target = "majority" } }
     #[test]
     fn a_plan_of_nine_lines_is_what_the_command_line_would_have_made_of_it() {
         let plan = Plan::from_toml(SHORT).expect("all else has a usual value");
-        let words = ["raft", "--seed=7", "--faults=none"].map(String::from);
+        let words = ["raft", "--seed=7", "--faults=none", "--workload=register"].map(String::from);
         let mut drawn = crate::options::plan::of_words(&words).expect("a plan");
         drawn.requested = vec!["kill".into()];
         drawn.schedule.clone_from(&plan.schedule);

@@ -16,6 +16,10 @@ const PAUSE_MS: u64 = 500;
 /// Full cycles of fault and takeover in a usual run, at the least.
 const CYCLES: u64 = 3;
 
+/// How many times its usual time a node may need to return before that is a violation. MongoDB needs 4 s
+/// after a kill, and a minute while other programs keep the disk busy.
+const RETURNS_SLOWER: u64 = 15;
+
 /// Bounds of a usual run.
 const TOTAL_MS: RangeInclusive<u64> = 15_000..=60_000;
 
@@ -38,6 +42,11 @@ impl Rhythm {
     /// From the beginning of a fault to that of the next.
     pub(crate) fn cycle_ms(self) -> u64 {
         self.lasts_ms().end() + self.returns_ms + PAUSE_MS
+    }
+
+    /// How much longer than others the store may take to be ready after the last heal.
+    pub(crate) fn patience_ms(self) -> u64 {
+        self.returns_ms.saturating_mul(RETURNS_SLOWER).min(*TOTAL_MS.end() * 5)
     }
 
     /// How long a run is in which so many kinds of faults appear, and three at the least. `storm_ms` is

@@ -71,6 +71,7 @@ fn examples() -> Vec<String> {
                 "[[known]]",
                 "[demo]",
                 "[promises]",
+                "[usual]",
             ];
             !parts.iter().any(|it| example.contains(it))
         })

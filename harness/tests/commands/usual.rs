@@ -51,6 +51,16 @@ fn a_cluster_file_says_its_usual_test_and_the_command_line_wins() {
 }
 
 #[test]
+fn a_store_that_returns_slowly_has_more_time_after_the_last_heal() {
+    let squall = Squall::new();
+    let bound_ms = |more: &str| {
+        write(&squall, more);
+        plan(&squall, "db.toml")["timing"]["recovery_bound_ms"].as_u64()
+    };
+    assert_eq!((bound_ms(""), bound_ms("returns = \"4s\"")), (Some(20_000), Some(80_000)));
+}
+
+#[test]
 fn feeds_that_a_table_declares_are_open_in_the_usual_run() {
     let squall = Squall::new();
     write(&squall, "[promises]\nregister = \"linearizable\"\nfeed = \"at-least-once per-key\"\n");

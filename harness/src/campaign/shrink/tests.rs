@@ -72,7 +72,7 @@ fn what_comes_after_the_proof_goes_first() {
     assert!(first.contains(&Cut::Until { at_ms }), "{first:?}");
     let (short, done) = without_all(&plan, &[Cut::Until { at_ms }, Cut::Nodes(3), Cut::Clients(5)]);
     assert_eq!(done.len(), 3);
-    assert_eq!((short.system.nodes(), short.workload.clients()), (3, 5));
+    assert_eq!((short.system.nodes(), short.workload.options().clients), (3, 5));
     assert_eq!(short.timing.warm_up_ms + short.timing.storm_ms, at_ms);
     assert!(short.schedule.iter().all(|it| it.at_ms + it.for_ms <= at_ms));
     assert!(short.schedule.len() < plan.schedule.len() && !short.schedule.is_empty());

@@ -66,6 +66,8 @@ pub enum Aim {
     Majority,
     /// Whoever is at a point where nodes were crashed least often.
     CrashPoint,
+    /// All nodes at once; only a power failure can do that.
+    All,
     /// Whom each step of a combination of faults names. The combinations bring their own times.
     Combined,
 }
@@ -159,7 +161,7 @@ pub fn draw(
                 at_ms,
                 for_ms,
                 when: (recipe.aim == Aim::CrashPoint).then_some(When::CrashPoint {}),
-                fault: at_its_point(recipe.aim, Fault::draw(kind, &mut dice)),
+                fault: as_aimed(recipe.aim, Fault::draw(kind, &mut dice)),
                 struck: None,
             });
         }
@@ -174,10 +176,11 @@ pub fn draw(
     Ok(schedule)
 }
 
-/// A power failure at a point hits whoever is there, and nobody else: the others would be asked for their
-/// disks while it is held.
-fn at_its_point(aim: Aim, fault: Fault) -> Fault {
+/// A power failure hits those that its aim says. At a point that is whoever is there, and nobody else: the
+/// others would be asked for their disks while it is held.
+fn as_aimed(aim: Aim, fault: Fault) -> Fault {
     match fault {
+        Fault::Power(_) if aim == Aim::All => Fault::Power(Power { hits: Hits::All }),
         Fault::Power(Power { hits: Hits::Majority(_) | Hits::Minority(_) | Hits::All })
             if aim == Aim::CrashPoint =>
         {
@@ -196,7 +199,7 @@ fn aims_of(
 ) -> Vec<Option<TargetChoice>> {
     let majority = nodes.len() / 2 + 1;
     let n_together = match aim {
-        Aim::Drawn | Aim::Combined => return vec![None],
+        Aim::Drawn | Aim::All | Aim::Combined => return vec![None],
         Aim::Leader => return vec![Some(TargetChoice::Leader)],
         Aim::CrashPoint => return vec![Some(TargetChoice::Source)],
         Aim::OneNode => return vec![Some(TargetChoice::Node(one_node.to_owned()))],

@@ -227,6 +227,16 @@ pub const PROFILES: &[Profile] = &[
         in_pairs: false,
     },
     Profile {
+        name: "all-down",
+        about: "all nodes lose power at once, so no replica has what another one lost",
+        kinds: &["power"],
+        aim: Aim::All,
+        every_ms: None,
+        for_ms: For::Suggested,
+        intensity: (0, 100),
+        in_pairs: false,
+    },
+    Profile {
         name: "minority",
         about: "a minority of nodes is killed or paused at once",
         kinds: &["kill", "pause"],

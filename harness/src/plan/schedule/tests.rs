@@ -46,7 +46,8 @@ fn every_kind_of_a_profile_exists_and_every_profile_draws_a_valid_plan() {
     for profile in PROFILES {
         assert!(profile.kinds.iter().all(|kind| fault_info(kind).is_ok()), "{}", profile.name);
         assert_eq!(Profile::named(profile.name).map(|found| found.name), Some(profile.name));
-        for seed in 0..20 {
+        // A usual storm has room for some combinations only; they have tests of their own.
+        for seed in (0..20).filter(|_| profile.aim != Aim::Combined) {
             let plan = plan(seed, 5, profile.recipe(kinds(profile.kinds)));
             let drawn: BTreeSet<&str> =
                 plan.schedule.iter().map(|injection| injection.fault.kind()).collect();
@@ -399,4 +400,12 @@ fn an_event_that_cannot_come_is_said_at_plan_time() {
         r#"{"before-packet":{"from":{"node":"n1"},"to":{"node":"n1"}}}"#,
         "`before-packet`: sender and receiver are the same; name two different ones",
     );
+}
+
+#[test]
+fn all_down_takes_the_power_of_every_node_each_time() {
+    let profile = Profile::named("all-down").expect("it is a profile");
+    let schedule = plan(1, 5, profile.recipe(kinds(profile.kinds))).schedule;
+    let is_of_all = |it: &Injection| it.fault == Fault::Power(Power { hits: Hits::All });
+    assert!(schedule.len() > 2 && schedule.iter().all(is_of_all), "{schedule:?}");
 }
