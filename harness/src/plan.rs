@@ -37,7 +37,7 @@ use squall_workloads::Retry;
 pub use self::kinds::{impossible, left_out};
 pub(crate) use self::mixed::{LastPart, MIXED, POSTED};
 pub use self::mixed::{Mixed, OpenPart};
-use self::schedule::Recipe;
+use self::schedule::{Aim, Recipe};
 pub use self::script::{Scripted, Word};
 pub(crate) use self::settings::PLAN;
 pub use self::site::only_cuts;
@@ -228,7 +228,13 @@ impl Plan {
         }
         let drawn: BTreeSet<&str> =
             sorting::set(schedule.iter().map(|injection| injection.fault.kind()));
-        let appears = |kind: &String| drawn.contains(kind.as_str());
+        // A step of a combination is often skipped, as the step before it took the leader.
+        let is_certain = |kind: &String| {
+            let n_drawn = schedule.iter().filter(|it| it.fault.kind() == kind).take(3).count();
+            faults.aim != Aim::Combined || n_drawn == 3 || schedule[0].fault.kind() == kind
+        };
+        let appears = |kind: &&String| drawn.contains(kind.as_str()) && is_certain(kind);
+        let requested = faults.kinds.iter().filter(appears).cloned().collect();
         Ok(Plan {
             squall_plan: FORMAT,
             version: this_version(),
@@ -248,7 +254,7 @@ impl Plan {
             overlay: None,
             network,
             pcap,
-            requested: faults.kinds.into_iter().filter(appears).collect(),
+            requested,
             schedule,
         })
     }

@@ -158,3 +158,18 @@ fn a_plan_has_as_many_spare_nodes_as_its_schedule_can_use() {
     assert_eq!(spares(&["--faults", "replace", "--spares", "1"]), (json!(1), 0));
     assert_eq!(spares(&["--faults", "grow", "--spares", "2", "--topology", "3x1"]), (json!(2), 5));
 }
+
+/// Two voters are left, and the spare one is down when it is to leave. Without it nobody can let it go.
+#[test]
+fn a_spare_node_that_still_votes_is_started_again_after_a_kill() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    let shrink = json!({"shrink": {"order": ["n1", "n2", "n3"], "to": 1}});
+    let kill = json!({"kill": {"target": "any"}});
+    let schedule = [
+        json!({"id": 0, "at_ms": 1_500, "for_ms": 2_500, "fault": {"grow": {"by": 1}}}),
+        json!({"id": 1, "at_ms": 2_500, "for_ms": 3_000, "fault": shrink}),
+        json!({"id": 2, "at_ms": 3_500, "for_ms": 1_500, "fault": kill, "struck": {"nodes": ["n4"]}}),
+    ];
+    let stages = run_with(&squall, "raft", &schedule);
+    assert_eq!(stage(&stages, 0, "healed")["probe"]["ok"], true);
+}

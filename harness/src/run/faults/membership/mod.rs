@@ -37,6 +37,8 @@ pub(super) struct Membership {
     world: Arc<Mutex<World>>,
     /// Healed faults whose nodes nobody confirmed to be out, or in again.
     lingering: std::sync::Mutex<BTreeSet<u64>>,
+    /// Spare nodes that were started, and that nobody has confirmed to be out again.
+    staying: std::sync::Mutex<BTreeSet<String>>,
     /// Held while members change, where that must be one after the other.
     turn: Mutex<()>,
     /// When a member came or went last, there.
@@ -110,6 +112,7 @@ impl Membership {
             cluster: Arc::clone(cluster),
             world: Arc::clone(world),
             lingering: std::sync::Mutex::default(),
+            staying: std::sync::Mutex::default(),
             turn: Mutex::default(),
             moved: std::sync::Mutex::default(),
         })

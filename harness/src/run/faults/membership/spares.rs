@@ -4,6 +4,7 @@
 //! it is none any more: a voter that is stopped is a node that is down.
 
 use std::collections::BTreeSet;
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -34,7 +35,8 @@ impl Membership {
     }
 
     /// A change without restarts of nodes that are to run no more, or run already: of spare ones,
-    /// and of members that are out and come back with nothing.
+    /// and of members that are out and come back with nothing. A spare node that is to leave may still
+    /// vote, and the others may need it to let it go.
     pub(in crate::run::faults) fn without_departed(
         &self,
         mut change: Change,
@@ -43,8 +45,8 @@ impl Membership {
         let kill = &change.kill;
         change.restart.retain(|node| {
             let will_run = self.cluster.is_running(node) && !kill.contains(node);
-            let is_wanted =
-                !self.cluster.is_spare(node) || (after.joined.contains(node) && !will_run);
+            let may_vote = after.joined.contains(node) || self.staying().contains(node);
+            let is_wanted = !self.cluster.is_spare(node) || (may_vote && !will_run);
             is_wanted && !self.cluster.record(node, |node| node.is_out())
         });
         change
@@ -81,7 +83,12 @@ impl Membership {
         for node in nodes.iter().filter(|node| !self.cluster.is_running(node)) {
             self.cluster.start(node).await?;
         }
+        self.staying().extend(nodes.iter().cloned());
         Ok(())
+    }
+
+    fn staying(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.staying.lock().expect("no holder of this lock panics")
     }
 
     pub(super) async fn see_serving(&self, node: &str, how: &str, bound: Duration) -> Answered {
@@ -111,6 +118,7 @@ impl Membership {
     pub(super) async fn stop_gone(&self, node: &str) -> Result<Option<Proof>> {
         // No fault kills or starts it meanwhile.
         let _world = self.world.lock().await;
+        self.staying().remove(node);
         match kill(&self.cluster, node, true).await {
             // It ended by itself between the look and the signal.
             Err(_) if !self.cluster.is_running(node) => Ok(None),
