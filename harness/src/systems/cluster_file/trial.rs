@@ -29,6 +29,9 @@ const ROUNDS: usize = 2;
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// What is added to a counter. Registers get other numbers.
+const STEP: i64 = 1;
+
 /// What the keys of trials are called, or begin with.
 const KEY: &str = "squall-trial";
 
@@ -102,10 +105,10 @@ async fn of_operations(
     }
     if has(Function::ReadCounter) {
         let key = &*format!("{key}-counter");
-        let add = Operation::new(Function::Increment, key, Argument::Value(1));
+        let add = Operation::new(Function::Increment, key, Argument::Value(STEP));
         expect((system, rounds), members, add, None).await?;
         let read = Operation::new(Function::ReadCounter, key, Argument::None);
-        expect((system, rounds), members, read, Some(Seen::Number(1))).await?;
+        expect((system, rounds), members, read, Some(Seen::Number(STEP))).await?;
     }
     Ok(())
 }
@@ -233,7 +236,33 @@ async fn attempt(client: &mut dyn StoreClient, request: &Request) -> Outcome {
     }
 }
 
-/// An empty set may be given as nothing.
+/// An empty set may be given as nothing. A change whose outcome was unknown was asked for again, so its
+/// element may be there several times, and a counter may be higher.
 fn same(wanted: &Seen, found: &Seen) -> bool {
-    wanted == found || (*wanted == Seen::Nothing && *found == Seen::List(Vec::new()))
+    match (wanted, found) {
+        (Seen::Nothing, Seen::List(found)) => found.is_empty(),
+        (Seen::List(wanted), Seen::List(found)) => {
+            let mut found = found.clone();
+            found.dedup();
+            *wanted == found
+        }
+        (Seen::Number(STEP), Seen::Number(found)) => *found >= STEP,
+        _ => wanted == found,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_that_was_asked_for_again_may_count_again() {
+        let list = |items: &[i64]| Seen::List(items.into());
+        assert!(
+            same(&list(&[7]), &list(&[7, 7, 7])) && same(&Seen::Number(STEP), &Seen::Number(3))
+        );
+        assert!(!same(&list(&[7]), &list(&[])) && !same(&list(&[7]), &list(&[7, 8])));
+        assert!(!same(&Seen::Number(STEP), &Seen::Number(0)));
+        assert!(!same(&Seen::Number(7), &Seen::Number(8)), "a register holds what was written");
+    }
 }

@@ -14,6 +14,7 @@ import time
 OP_MSG = 2013
 # MongoDB gives these codes when a node is not the primary, before it has done anything.
 NOT_PRIMARY = (10107, 13435)
+OPERATORS = {("write", "register"): "$set", ("add", "set"): "$addToSet", ("add", "counter"): "$inc"}
 # Of the types of BSON that this client passes over, the lengths.
 LENGTHS = {0x07: 12, 0x09: 8, 0x0A: 0, 0x11: 8, 0x13: 16}
 NUMBERS = {0x01: "<d", 0x08: "<?", 0x10: "<i", 0x12: "<q"}
@@ -81,10 +82,9 @@ def ask(node, op, concern):
             return {"failed": said["errmsg"]}
         found = said["cursor"]["firstBatch"]
         return {"ok": found[0]["v"] if found else [] if table == "set" else None}
-    operators = {("write", "register"): "$set", ("add", "set"): "$push", ("add", "counter"): "$inc"}
-    if (op["f"], table) not in operators:
+    if (op["f"], table) not in OPERATORS:
         return {"failed": "unknown function " + op["f"]}
-    change = {"q": key, "u": {operators[op["f"], table]: {"v": op["value"]}}, "upsert": True}
+    change = {"q": key, "u": {OPERATORS[op["f"], table]: {"v": op["value"]}}, "upsert": True}
     waits = {"w": concern, "wtimeout": ms}
     said = command(node, {"update": table, "updates": [change], "writeConcern": waits})
     if said.get("code") in NOT_PRIMARY:
