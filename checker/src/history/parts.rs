@@ -50,7 +50,7 @@ pub fn parts(header: &Header) -> Option<Vec<Part>> {
 }
 
 /// Whether each operation of a history belongs to one of these workloads, and to no other.
-pub(crate) fn cover(parts: &[Part], history: &History) -> bool {
+pub fn cover(parts: &[Part], history: &History) -> bool {
     let seats = history.header.as_ref().and_then(|header| header.extra.get(SEATS)?.as_u64());
     let has_one = |operation: &Operation, seats| {
         parts.iter().filter(|part| part.has(operation.process, seats)).count() == 1

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use squall_checker::history::History;
 use squall_checker::history::formats::interpret::with_returned_elements;
-use squall_checker::history::parts::parts;
+use squall_checker::history::parts::{cover, parts};
 use squall_checker::judge::{Judgement, Judging, Traces, judge_with};
 use squall_checker::linearizability::{ObjectProof, Proved, replay};
 use squall_checker::model::ModelChoice;
@@ -137,9 +137,11 @@ fn raw(proofs: &[impl Serialize]) -> Vec<Box<RawValue>> {
     proofs.iter().map(raw).collect()
 }
 
-/// The workloads of which a store promises something, if a history has several.
+/// The workloads of which a store promises something, if a history has several and each of its
+/// operations belongs to one.
 fn workloads(history: &History) -> Option<Vec<(String, History)>> {
-    let promised = parts(history.header.as_ref()?)?.into_iter().filter(|part| !part.unpromised);
+    let parts = parts(history.header.as_ref()?).filter(|parts| cover(parts, history))?;
+    let promised = parts.into_iter().filter(|part| !part.unpromised);
     let all = promised.map(|part| (part.workload.clone(), part.of(history)));
     Some(all.filter(|(_, own)| !own.operations.is_empty()).collect())
 }
@@ -269,10 +271,7 @@ fn replay_workloads(
             // Such a rule needs no search, so it is asked again.
             Some(model) => {
                 let judged = judge_with(own, Traces::Missing, &Judging::default());
-                let verdict = judged.examination.objects.iter().map(|it| it.verdict()).max();
-                let broken = judged.findings.iter().any(|it| it.verdict == Verdict::Invalid);
-                let verdict =
-                    if broken { Verdict::Invalid } else { verdict.unwrap_or(Verdict::Valid) };
+                let verdict = worst(judged.examination.objects.iter().map(|it| it.verdict()));
                 (verdict, format!("the rule of the model {} was applied again", model.name()))
             }
             None => {
@@ -286,9 +285,17 @@ fn replay_workloads(
         verdicts.push(verdict);
         what.push_str(&format!("\n  {}: {said}", shown(name)));
     }
-    let is_any = |wanted: &Verdict| verdicts.contains(wanted);
-    let worst = [Verdict::Invalid, Verdict::Unknown].into_iter().find(is_any);
-    Ok((worst.unwrap_or(Verdict::Valid), what))
+    Ok((worst(verdicts.into_iter()), what))
+}
+
+/// Valid only if there are verdicts, and each of them is.
+fn worst(verdicts: impl Iterator<Item = Verdict>) -> Verdict {
+    let verdicts: Vec<Verdict> = verdicts.collect();
+    if verdicts.contains(&Verdict::Invalid) {
+        return Verdict::Invalid;
+    }
+    let is_valid = !verdicts.is_empty() && verdicts.iter().all(|it| *it == Verdict::Valid);
+    if is_valid { Verdict::Valid } else { Verdict::Unknown }
 }
 
 /// Replays the proofs of one workload, by the model that they name.

@@ -32,6 +32,15 @@ fn the_usual_run_of_raft_is_proved_exported_and_judged_by_a_model() {
     fs::write(squall.folder().join("less"), emptied.collect::<String>()).expect("a file");
     assert_ne!(exit_code(&squall.run(&["check", "latest", "--verify=less"])), 0);
 
+    // Nor does one of a history whose header forgets a workload.
+    let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
+    let (header, lines) = history.split_once('\n').expect("it has a header");
+    let mut header: Value = serde_json::from_str(header).expect("a header is JSON");
+    header["parts"].as_array_mut().expect("it lists workloads").pop();
+    fs::write(squall.folder().join("less.jsonl"), format!("{header}\n{lines}")).expect("a file");
+    squall.run(&["check", "less.jsonl", "--proof=partial"]);
+    assert_ne!(exit_code(&squall.run(&["check", "less.jsonl", "--verify=partial"])), 0);
+
     assert!(!says(&["export", "latest"], 0, "the workload register").contains(":txn"));
     assert!(!says(&["export", "latest", "--workload=list-append"], 0, ":txn").contains(":write"));
     says(&["export", "latest", "--workload=queue"], 254, "register, counter, set");
