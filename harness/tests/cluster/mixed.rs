@@ -84,3 +84,39 @@ fn final_reads_leave_a_node_that_calls_itself_the_leader_and_refuses() {
     let said = squall.run(&["run", "python.toml", "--faults=none", "--time=3s"]);
     assert_eq!(exit_code(&said), 0, "{}", said.text());
 }
+
+/// Counts in its own folder, which outlives it. `FIRST` is what it says to the first addition, and
+/// `STEP` what each addition adds.
+const COUNTER: &str = r#"
+import json, os, sys
+FIRST, STEP = sys.argv[1], int(sys.argv[2])
+for line in sys.stdin:
+    op = json.loads(line)
+    path = "/tmp/" + op["key"]
+    count = int(open(path).read()) if os.path.exists(path) else None
+    said = {"ok": count}
+    if op["f"] == "add":
+        with open(path + str(os.getpid()), "w") as new: new.write(str((count or 0) + STEP))
+        os.rename(new.name, path)
+        said = {FIRST: "late"} if count is None and FIRST != "ok" else {"ok": None}
+    print(json.dumps(said), flush=True)
+"#;
+
+#[test]
+fn a_trial_counts_an_addition_twice_only_if_it_was_sent_twice() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    if !have("python3") {
+        return skip("python3 is missing");
+    }
+    fs::write(squall.folder().join("counter.py"), COUNTER).expect("a file");
+    let trial_fails = |words: &str| {
+        let run = "run = \"python3 -m http.server -b $IP 7000\"";
+        let file = format!("port = 7000\n{run}\nclient = \"python3 counter.py {words}\"\n");
+        fs::write(squall.folder().join("db.toml"), file).expect("a file");
+        let words =
+            ["run", "db.toml", "--nodes=1", "--workload=counter", "--faults=none", "--time=2s"];
+        squall.run(&words).text().contains("a trial before the load failed")
+    };
+    assert!(!trial_fails("unknown 1"));
+    assert!(trial_fails("ok 2"));
+}

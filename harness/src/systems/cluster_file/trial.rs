@@ -29,9 +29,6 @@ const ROUNDS: usize = 2;
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What is added to a counter. Registers get other numbers.
-const STEP: i64 = 1;
-
 /// What the keys of trials are called, or begin with.
 const KEY: &str = "squall-trial";
 
@@ -99,16 +96,17 @@ async fn of_operations(
     if has(Function::ReadSet) {
         let key = &*format!("{key}-set");
         let add = Operation::new(Function::AddElement, key, Argument::Value(7));
-        expect((system, rounds), members, add, None).await?;
+        let times = change((system, rounds), members, &[add.into()]).await?;
         let read = Operation::new(Function::ReadSet, key, Argument::None);
-        expect((system, rounds), members, read, Some(Seen::List(vec![7]))).await?;
+        expect_any((system, rounds), members, read, &repeated(times, sevens)).await?;
     }
     if has(Function::ReadCounter) {
         let key = &*format!("{key}-counter");
-        let add = Operation::new(Function::Increment, key, Argument::Value(STEP));
-        expect((system, rounds), members, add, None).await?;
+        let add = Operation::new(Function::Increment, key, Argument::Value(1));
+        let times = change((system, rounds), members, &[add.into()]).await?;
         let read = Operation::new(Function::ReadCounter, key, Argument::None);
-        expect((system, rounds), members, read, Some(Seen::Number(STEP))).await?;
+        let counts = repeated(times, |n| Seen::Number(n as i64));
+        expect_any((system, rounds), members, read, &counts).await?;
     }
     Ok(())
 }
@@ -120,13 +118,24 @@ async fn of_transactions(
     (kind, key): (TransactionKind, &str),
     rounds: usize,
 ) -> Result<()> {
-    let (change, read, seen) = change_and_read(kind, key);
+    let (first, read, seen) = change_and_read(kind, key);
     if kind == TransactionKind::Lock {
         // Only who holds a lock can give it back.
-        return expect_all((system, rounds), members, &[change.into(), read.into()], None).await;
+        return change((system, rounds), members, &[first.into(), read.into()]).await.map(drop);
     }
-    expect((system, rounds), members, change, None).await?;
-    expect((system, rounds), members, read, Some(seen)).await
+    let times = change((system, rounds), members, &[first.into()]).await?;
+    let is_list = kind == TransactionKind::ListAppend;
+    let seen = if is_list { repeated(times, sevens) } else { vec![seen] };
+    expect_any((system, rounds), members, read, &seen).await
+}
+
+/// What a read may see of a change that happened at least once, and at most `times` times.
+fn repeated(times: usize, seen: impl Fn(usize) -> Seen) -> Vec<Seen> {
+    (1..=times).map(seen).collect()
+}
+
+fn sevens(n: usize) -> Seen {
+    Seen::List(vec![7; n])
 }
 
 /// A change, a read of it, and what that is to see.
@@ -169,16 +178,33 @@ async fn expect(
     request: impl Into<Request>,
     seen: Option<Seen>,
 ) -> Result<()> {
-    expect_all(asked, members, &[request.into()], seen).await
+    expect_any(asked, members, request, seen.as_slice()).await
 }
 
-/// The same for requests that one client makes in a row.
-async fn expect_all(
+/// The same for a read that may see any of several things.
+async fn expect_any(
+    asked: (&dyn System, usize),
+    members: &[Member],
+    request: impl Into<Request>,
+    seen: &[Seen],
+) -> Result<()> {
+    ask(asked, members, &[request.into()], seen).await.map(drop)
+}
+
+/// Has one client make these requests in a row, and says how often they may have happened: an attempt
+/// whose outcome is unknown is made again.
+async fn change(asked: (&dyn System, usize), members: &[Member], all: &[Request]) -> Result<usize> {
+    ask(asked, members, all, &[]).await
+}
+
+/// Asks until the last request has seen one of `seen`, if there are any; counts as [`change`] does.
+async fn ask(
     (system, rounds): (&dyn System, usize),
     members: &[Member],
     requests: &[Request],
-    seen: Option<Seen>,
-) -> Result<()> {
+    seen: &[Seen],
+) -> Result<usize> {
+    let mut times = 1;
     let limit = Patience::of_all(BOUND);
     let mut said = String::new();
     // A change is tried at one node after the other, and its value stays the same.
@@ -191,9 +217,10 @@ async fn expect_all(
             }
         }
         drop(client);
+        times += usize::from(matches!(outcome, Outcome::Unknown(_)));
         match outcome {
-            Outcome::Ok(found) if seen.as_ref().is_none_or(|wanted| same(wanted, &found)) => {
-                return Ok(());
+            Outcome::Ok(found) if seen.is_empty() || seen.iter().any(|it| same(it, &found)) => {
+                return Ok(times);
             }
             Outcome::Ok(found) => {
                 said = format!("{} answers {found:?} to `{request}`", member.id);
@@ -214,7 +241,7 @@ async fn expect_all(
         }
         tokio::time::sleep(PAUSE).await;
     }
-    match seen {
+    match seen.first() {
         Some(seen) => bail!("a trial before the load failed: {said}, and {seen:?} was expected"),
         None => bail!("a trial before the load failed: {said}"),
     }
@@ -236,33 +263,7 @@ async fn attempt(client: &mut dyn StoreClient, request: &Request) -> Outcome {
     }
 }
 
-/// An empty set may be given as nothing. A change whose outcome was unknown was asked for again, so its
-/// element may be there several times, and a counter may be higher.
+/// An empty set may be given as nothing.
 fn same(wanted: &Seen, found: &Seen) -> bool {
-    match (wanted, found) {
-        (Seen::Nothing, Seen::List(found)) => found.is_empty(),
-        (Seen::List(wanted), Seen::List(found)) => {
-            let mut found = found.clone();
-            found.dedup();
-            *wanted == found
-        }
-        (Seen::Number(STEP), Seen::Number(found)) => *found >= STEP,
-        _ => wanted == found,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_change_that_was_asked_for_again_may_count_again() {
-        let list = |items: &[i64]| Seen::List(items.into());
-        assert!(
-            same(&list(&[7]), &list(&[7, 7, 7])) && same(&Seen::Number(STEP), &Seen::Number(3))
-        );
-        assert!(!same(&list(&[7]), &list(&[])) && !same(&list(&[7]), &list(&[7, 8])));
-        assert!(!same(&Seen::Number(STEP), &Seen::Number(0)));
-        assert!(!same(&Seen::Number(7), &Seen::Number(8)), "a register holds what was written");
-    }
+    wanted == found || (*wanted == Seen::Nothing && *found == Seen::List(Vec::new()))
 }
