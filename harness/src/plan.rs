@@ -37,7 +37,7 @@ use squall_workloads::Retry;
 pub use self::kinds::{impossible, left_out};
 pub(crate) use self::mixed::{LastPart, MIXED, POSTED};
 pub use self::mixed::{Mixed, OpenPart};
-use self::schedule::{Aim, Recipe};
+use self::schedule::Recipe;
 pub use self::script::{Scripted, Word};
 pub(crate) use self::settings::PLAN;
 pub use self::site::only_cuts;
@@ -228,13 +228,7 @@ impl Plan {
         }
         let drawn: BTreeSet<&str> =
             sorting::set(schedule.iter().map(|injection| injection.fault.kind()));
-        // A step of a combination is often skipped, as the step before it took the leader.
-        let is_certain = |kind: &String| {
-            let n_drawn = schedule.iter().filter(|it| it.fault.kind() == kind).take(3).count();
-            faults.aim != Aim::Combined || n_drawn == 3 || schedule[0].fault.kind() == kind
-        };
-        let appears = |kind: &&String| drawn.contains(kind.as_str()) && is_certain(kind);
-        let requested = faults.kinds.iter().filter(appears).cloned().collect();
+        let appears = |kind: &String| drawn.contains(kind.as_str());
         Ok(Plan {
             squall_plan: FORMAT,
             version: this_version(),
@@ -254,7 +248,7 @@ impl Plan {
             overlay: None,
             network,
             pcap,
-            requested,
+            requested: faults.kinds.into_iter().filter(appears).collect(),
             schedule,
         })
     }

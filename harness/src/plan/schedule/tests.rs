@@ -46,17 +46,15 @@ fn every_kind_of_a_profile_exists_and_every_profile_draws_a_valid_plan() {
     for profile in PROFILES {
         assert!(profile.kinds.iter().all(|kind| fault_info(kind).is_ok()), "{}", profile.name);
         assert_eq!(Profile::named(profile.name).map(|found| found.name), Some(profile.name));
-        // A usual storm has room for some combinations only; they have tests of their own.
-        for seed in (0..20).filter(|_| profile.aim != Aim::Combined) {
+        for seed in 0..20 {
             let plan = plan(seed, 5, profile.recipe(kinds(profile.kinds)));
             let drawn: BTreeSet<&str> =
                 plan.schedule.iter().map(|injection| injection.fault.kind()).collect();
-            assert_eq!(
-                drawn,
-                profile.kinds.iter().copied().collect(),
-                "{} with seed {seed}",
-                profile.name
-            );
+            let listed: BTreeSet<&str> = profile.kinds.iter().copied().collect();
+            // A usual storm has room for some combinations only.
+            let is_some =
+                profile.aim == Aim::Combined && drawn.len() > 3 && drawn.is_subset(&listed);
+            assert!(drawn == listed || is_some, "{} with seed {seed}: {drawn:?}", profile.name);
         }
     }
 }
