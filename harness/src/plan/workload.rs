@@ -153,7 +153,7 @@ impl WorkloadPlan {
         }
     }
 
-    /// Asks so many times a second; of several workloads the first one does.
+    /// Sets the operations per second. With several workloads, this is the rate of the first.
     pub(crate) fn set_rate(&mut self, rate: u32) {
         match self {
             WorkloadPlan::Mixed(mixed) => mixed.set_rate(rate),

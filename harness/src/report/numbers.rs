@@ -233,7 +233,7 @@ fn faults(history: &History, timeline: &Timeline) -> Vec<FaultRow> {
         let seats = header.extra.get("seats").and_then(Value::as_u64).filter(|seats| *seats > 0)?;
         Some((seats, u64::from(header.clients)))
     });
-    // A writer that stays at a follower is refused for ever, and that is no outage.
+    // A writer that stays at a follower is always refused, which is not an outage.
     let posted = history.header.as_ref().and_then(|header| header.extra.get(POSTED)?.as_array());
     let is_posted = |seat: u64| posted.is_some_and(|seats| seats.contains(&seat.into()));
     // A client goes on as process + seats after each unknown outcome; seats beyond the clients only

@@ -20,7 +20,7 @@ use crate::tasks;
 /// back.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// After so long a node that refuses a read, and may, is not asked for it any more.
+/// Where replicas may refuse: a node that has refused a read for this long hands its reads to others.
 const REFUSES_FOR: Duration = Duration::from_secs(2);
 
 /// Reads of a share for which another reader pays: a client program takes a tenth of a second to
@@ -83,7 +83,7 @@ pub(super) async fn read_everything(
     let is_asked = |member: &&Member| drivers.contains_key(&member.id);
     let asked: Vec<&Member> = live.iter().filter(is_asked).collect();
     let names: Vec<String> = asked.iter().map(|member| member.id.clone()).collect();
-    let patience = Limits { began, bound, may_be_refused: !probes.is_empty() };
+    let limits = Limits { began, bound, may_be_refused: !probes.is_empty() };
     let mut reading = Vec::new();
     for share in shares(&names) {
         count.all.fetch_add(share.must.len() as u64, Ordering::Relaxed);
@@ -91,7 +91,7 @@ pub(super) async fn read_everything(
         let mut driver = drivers.remove(&share.node);
         for part in share.split(readers as usize, READS_PER_READER) {
             let driver = driver.take().unwrap_or_else(|| open(member));
-            reading.push(tasks::spawn(read_all(driver, part, patience, Arc::clone(count))));
+            reading.push(tasks::spawn(read_all(driver, part, limits, Arc::clone(count))));
         }
     }
     // A node may stop leading after it was asked. What it refuses goes to the next one.
@@ -114,7 +114,7 @@ pub(super) async fn read_everything(
         let mut parts = all.split(readers.len(), 1).into_iter();
         for (_, driver) in readers {
             let part = parts.next().unwrap_or_default();
-            reading.push(tasks::spawn(read_all(driver, part, patience, Arc::clone(count))));
+            reading.push(tasks::spawn(read_all(driver, part, limits, Arc::clone(count))));
         }
     }
 }

@@ -31,4 +31,5 @@ fn anomalies_of_real_databases_are_found_and_their_controls_are_valid() {
     judge("register", recorded!("etcd-serializable"), 1, "that still saw");
     judge("register", recorded!("etcd-linearizable"), 0, "VALID");
     judge("register", recorded!("etcd-compacted-feed"), 1, "lost the delete of `k7`");
+    judge("register", recorded!("etcd-early-progress"), 1, "only after its bookmark");
 }

@@ -176,8 +176,8 @@ pub fn draw(
     Ok(schedule)
 }
 
-/// A power failure hits those that its aim says. At a point that is whoever is there, and nobody else: the
-/// others would be asked for their disks while it is held.
+/// Gives a power failure the nodes of its aim. At a crash point it hits only the node that is held there,
+/// as the disks of others could not be asked meanwhile.
 fn as_aimed(aim: Aim, fault: Fault) -> Fault {
     match fault {
         Fault::Power(_) if aim == Aim::All => Fault::Power(Power { hits: Hits::All }),

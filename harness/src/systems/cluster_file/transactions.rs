@@ -13,7 +13,7 @@ use crate::seed::generator;
 /// How long some transactions wait between their steps, so that short ones commit while they run.
 const WAIT: Duration = Duration::from_millis(10);
 
-/// One among so many transactions waits.
+/// One in this many transactions waits.
 const LONG_AMONG: u32 = 4;
 
 /// A transaction, or an operation on a queue or a lock, as a program reads it.
