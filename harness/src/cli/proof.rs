@@ -266,7 +266,7 @@ fn replay_workloads(
     let sections = lines.iter().map(section).collect::<Result<Vec<_>>>()?;
     let (mut verdicts, mut what) = (Vec::new(), plural(lines.len() as u64, "workload"));
     for (number, ((name, own), section)) in (2..).zip(workloads.iter().zip(sections)) {
-        let declared = ModelChoice::declared(own);
+        let declared = ModelChoice::declared(own).filter(|model| model.name() == section.model);
         let (verdict, said) = match declared.filter(|model| model.is_invariant()) {
             // Such a rule needs no search, so it is asked again.
             Some(model) => {
