@@ -6,6 +6,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use anyhow::Result;
 use clap::ValueEnum;
@@ -82,6 +83,8 @@ enum Template {
     Zookeeper,
     /// NATS with JetStream
     Nats,
+    /// NATS with JetStream, whose nodes all lose power
+    NatsPower,
     /// MongoDB as a replica set
     Mongodb,
     /// RabbitMQ with quorum queues
@@ -112,6 +115,13 @@ macro_rules! file {
 /// A store that keeps its promise.
 const STORE: File = file!("store.py");
 
+/// The file of NATS without its disclaimer, and with the faults that it disclaims.
+static NATS_POWER: LazyLock<String> = LazyLock::new(|| {
+    let lines = file!("nats.toml").1.lines().filter(|line| !line.starts_with("disclaims"));
+    let usual = "\n# A message counts as stored before it is synced, so this loses some.\n[usual]\nfaults = \"all-down\"\n";
+    lines.flat_map(|line| [line, "\n"]).chain([usual]).collect()
+});
+
 /// The files of each template, the cluster file first.
 fn files(template: Option<Template>) -> Vec<File> {
     match template {
@@ -129,6 +139,9 @@ fn files(template: Option<Template>) -> Vec<File> {
         Some(Template::Galera) => vec![file!("galera.toml"), file!("galera-client.py")],
         Some(Template::Zookeeper) => vec![file!("zookeeper.toml"), file!("zookeeper-client.py")],
         Some(Template::Nats) => vec![file!("nats.toml"), file!("nats-client.py")],
+        Some(Template::NatsPower) => {
+            vec![("nats-power.toml", &NATS_POWER), file!("nats-client.py")]
+        }
         Some(Template::Mongodb) => vec![file!("mongodb.toml"), file!("mongodb-client.py")],
         Some(Template::Rabbitmq) => vec![file!("rabbitmq.toml"), file!("rabbitmq-client.py")],
         Some(Template::Grpc) => {
@@ -178,8 +191,6 @@ fn write_all(args: &InitArgs, template: Option<Template>, files: &[(&str, &str)]
     let run = match template {
         None if args.kind.is_some() => format!("squall run {}", names[0]),
         None if args.out == Path::new(".") => "squall run".to_owned(),
-        // Only sets are what its `promises` are about.
-        Some(Template::Standby) => format!("squall run {} --nodes 2 --workload set", names[0]),
         _ => format!("squall run {}", names[0]),
     };
     stdout::print(&format!("wrote {}\nnow type: {run}\n", names.join(" and ")));

@@ -50,7 +50,7 @@ pub(super) struct ZooArgs {
     #[arg(long, value_name = "NUM", default_value_t = 0)]
     simulated: u32,
 
-    /// Number of parallel runs [default: two for each processor]
+    /// Number of parallel runs [default: three for each processor]
     #[arg(long, value_name = "NUM", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: Option<u8>,
 
@@ -76,7 +76,7 @@ pub(super) fn visit(args: &ZooArgs) -> Result<u8> {
         until_found: args.until_found,
         seed,
         simulated: args.simulated,
-        jobs: args.jobs.map_or(cores * 2, usize::from),
+        jobs: args.jobs.map_or(cores * 3, usize::from),
         folder: folder.clone(),
     };
     let visit = zoo::visit_with(&options, args.hints)

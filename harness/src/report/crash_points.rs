@@ -1,4 +1,4 @@
-//! The points at which nodes were crashed right before they synced a file: how often, and what was lost.
+//! The points at which nodes were crashed right before they wrote, synced, renamed or removed a file: how often, and what was lost.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,10 +12,10 @@ use super::table::Table;
 use super::words::{count, shortened, shown};
 
 /// With what the event of such a fault begins.
-const BEGIN: &str = "sync of ";
+const BEGINS: [&str; 4] = ["sync of ", "write of ", "rename to ", "removal of "];
 
 /// Longest name of a point, in characters.
-const POINT_CHARS_MAX: usize = 70;
+const POINT_CHARS_MAX: usize = 90;
 
 /// The columns of the table.
 pub(super) const TITLES: [&str; 4] = ["crashed before", "tries", "sectors lost", "names lost"];
@@ -25,7 +25,10 @@ pub(super) fn rows(faults: &[FaultRow]) -> Vec<[String; 4]> {
     let mut points: BTreeMap<&str, (u64, u64, u64)> = BTreeMap::new();
     for fault in faults.iter().filter(|fault| fault.skipped.is_none()) {
         let event = fault.resolved.as_ref().and_then(|it| it["trigger"]["event"].as_str());
-        let Some(event) = event.filter(|event| event.starts_with(BEGIN)) else { continue };
+        let Some(event) = event.filter(|event| BEGINS.iter().any(|begin| event.starts_with(begin)))
+        else {
+            continue;
+        };
         let (tries, sectors, names) = points.entry(event).or_default();
         *tries += 1;
         *sectors += fault.lost.sectors;

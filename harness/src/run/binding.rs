@@ -88,7 +88,7 @@ impl StoreClient for BoundClient {
         Box::pin(async move {
             let ended = self.current.perform(request, deadline).await;
             self.choice.after(&ended.0, true);
-            self.activity.complete();
+            self.activity.complete(&ended.0);
             ended
         })
     }

@@ -10,6 +10,7 @@ mod clock_watch;
 pub mod clocks;
 pub mod cluster;
 mod crew;
+mod enough;
 pub(crate) mod examination;
 pub(crate) mod faults;
 mod feeds;

@@ -17,7 +17,7 @@ use super::figures::Figures;
 use super::freeze::{self, FrozenNode, Held};
 use super::lifeline::Stop;
 use super::out_of_reach::Before;
-use super::{clock_watch, health};
+use super::{clock_watch, enough, health};
 use crate::codec;
 use crate::plan::Plan;
 use crate::report::stdout;
@@ -102,12 +102,12 @@ impl Run {
             self.crew.history.clone(),
             &activity,
             Arc::clone(&self.events),
-            self.crew.plan.topology.clone(),
+            &self.crew.plan,
             own.map(Arc::new),
         );
 
         let mut patience = Duration::ZERO;
-        let recovered = match self.storm(&load, &faults).await {
+        let recovered = match self.storm(&load, &activity, &faults).await {
             // What a person is to find stays as it is.
             Err(stop @ Stop::Violation(_)) => Err(stop),
             stormed => {
@@ -119,7 +119,7 @@ impl Run {
                 };
                 match stormed.and(healed.map_err(|error| Stop::HarnessError(format!("{error:#}"))))
                 {
-                    Ok(()) => self.recover(&load).await.map(|bound| patience = bound),
+                    Ok(()) => self.recover(&load, &activity).await.map(|bound| patience = bound),
                     stopped => stopped,
                 }
             }
@@ -260,28 +260,36 @@ impl Run {
     }
 
     /// Warm-up and storm: the schedule, played to its end.
-    async fn storm(&self, load: &Load, faults: &Arc<Engine>) -> Result<(), Stop> {
+    async fn storm(
+        &self,
+        load: &Load,
+        activity: &Activity,
+        faults: &Arc<Engine>,
+    ) -> Result<(), Stop> {
         let timing = self.crew.plan.timing;
         self.crew
             .unless_stopped(tokio::time::sleep_until(
                 load.began + Duration::from_millis(timing.warm_up_ms),
             ))
             .await?;
+        let warm = Instant::now();
+        let enough = enough::operations(&self.crew.plan, activity, 0, timing.warm_up_ms);
+        self.crew.unless_stopped(enough).await?;
+        // The whole schedule comes later by as much.
+        let began = load.began + warm.elapsed();
         self.crew.enter_phase("storm");
-        let end = load.began + Duration::from_millis(timing.warm_up_ms + timing.storm_ms);
-        let played = self
-            .crew
-            .unless_stopped(faults.play(&self.crew.plan.schedule, load.began, end))
-            .await?;
+        let end = began + Duration::from_millis(timing.warm_up_ms + timing.storm_ms);
+        let played =
+            self.crew.unless_stopped(faults.play(&self.crew.plan.schedule, began, end)).await?;
         played.map_err(|error| Stop::HarnessError(format!("{error:#}")))?;
         self.crew.unless_stopped(tokio::time::sleep_until(end)).await
     }
 
     /// Load goes on; every node is asked until it is ready. Returns for how long final reads are
     /// tried: where no node got ready, to wait as long again would show nothing new.
-    async fn recover(&self, load: &Load) -> Result<Duration, Stop> {
+    async fn recover(&self, load: &Load, activity: &Activity) -> Result<Duration, Stop> {
         self.crew.enter_phase("recovery");
-        let began = Instant::now();
+        let (began, n_before) = (Instant::now(), activity.succeeded());
         let bound = Duration::from_millis(self.crew.plan.timing.recovery_bound_ms);
         let ask = |member: &Member| {
             let (cluster, node) = (Arc::clone(&self.cluster), member.id.clone());
@@ -302,6 +310,11 @@ impl Run {
         let planned = load.began + Duration::from_millis(self.crew.plan.timing.total_ms());
         let least = began + Duration::from_millis(self.crew.plan.timing.recovery_ms / 2);
         self.crew.unless_stopped(tokio::time::sleep_until(planned.max(least))).await?;
+        if patience == bound {
+            let plan = &self.crew.plan;
+            let enough = enough::operations(plan, activity, n_before, plan.timing.recovery_ms);
+            self.crew.unless_stopped(enough).await?;
+        }
         Ok(patience)
     }
 

@@ -334,6 +334,9 @@ pub(super) fn refusal(injection: &Injection) -> Option<&'static str> {
             Some("simulated nodes are in no rack or zone")
         }
         _ if injection.fault.takes_spares() > 0 => Some("a simulated cluster has no spare nodes"),
+        _ if matches!(injection.fault, Fault::Secede(_)) => {
+            Some("only the newest simulated leader can be asked to change the members")
+        }
         _ if injection.when.is_some() => Some("simulated faults wait for a time, not for an event"),
         Mechanism::Cuts
         | Mechanism::Life

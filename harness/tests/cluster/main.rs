@@ -10,6 +10,7 @@ mod balancer;
 mod browser;
 mod clock;
 mod compare;
+mod crash_points;
 mod disk;
 mod etcd_members;
 mod exact;

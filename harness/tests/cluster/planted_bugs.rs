@@ -76,3 +76,21 @@ fn a_bug_of_another_store_or_of_none_is_a_usage_error() {
         assert!(run.stderr.contains(word), "{}", run.text());
     }
 }
+
+/// One counts the new members too early, and one keeps a change that was taken back.
+#[test]
+fn clients_see_two_clusters_after_a_leader_was_to_secede() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    for bug in ["R31", "R32"] {
+        let shows = |seed: u32| {
+            let words = format!(
+                "run raft --bug {bug} --seed {seed} --time 8s --faults secede --fault-every 2s --fault-for 600ms --json"
+            );
+            let run = squall.run(&words.split(' ').collect::<Vec<_>>());
+            let verdict: Value = serde_json::from_str(&run.stdout).expect("the verdict is JSON");
+            let findings = verdict["findings"].as_array().expect("findings");
+            findings.iter().any(|it| it["rule"] == "linearizability" && it["verdict"] == "invalid")
+        };
+        assert!((1..=4).any(shows), "{bug}");
+    }
+}

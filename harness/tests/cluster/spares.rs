@@ -173,3 +173,16 @@ fn a_spare_node_that_still_votes_is_started_again_after_a_kill() {
     let stages = run_with(&squall, "raft", &schedule);
     assert_eq!(stage(&stages, 0, "healed")["probe"]["ok"], true);
 }
+
+#[test]
+fn a_leader_that_was_to_secede_removes_nobody_and_leads_again() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    let secede = json!({"id": 0, "at_ms": 2_000, "for_ms": 1_500, "fault": {"secede": {}}});
+    let stages = play(&squall, "raft", &["--time", "7s"], &[secede]);
+    let leader = stage(&stages, 0, "applied")["resolved"]["resolved"]["nodes"][0].clone();
+    let leader = leader.as_str().expect("a node");
+    let healed = stage(&stages, 0, "healed");
+    let request = healed["probe"]["request"].as_str().unwrap_or_default();
+    assert!(request.starts_with(leader) && request.ends_with("it leads again"), "{healed}");
+    assert!(!voted_together(&squall, leader, &[leader]), "it decided alone");
+}

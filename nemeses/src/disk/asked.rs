@@ -3,15 +3,17 @@
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use fuser::{FileType, INodeNo, ReplyEmpty, ReplyEntry, Request};
 
 use super::answers::{answer_empty, answer_entry, attributes};
 use super::core::{BLOCK, Core, errno};
+use super::gate::{Act, Job, Wants};
 use super::inode::{Kind, Owner};
 use super::serve::{Caching, Shared};
-use super::trouble::{Operation, Trouble};
+use super::trouble::Operation;
 
 /// The requests of one mount.
 pub(super) struct Requests {
@@ -44,33 +46,62 @@ impl Requests {
         work: impl FnOnce(&mut Core) -> io::Result<T> + Send + 'static,
         answer: impl FnOnce(io::Result<T>) + Send + 'static,
     ) {
-        let Some(trouble) = self.shared.trouble() else {
-            return answer(self.shared.core_of(self.age).and_then(|mut core| work(&mut core)));
-        };
-        let (shared, age) = (Arc::clone(&self.shared), self.age);
-        let no_room =
-            || (trouble.packed && asked.needs > self.shared.room()).then_some(libc::ENOSPC);
-        let failure = trouble.error(asked.operation, asked.grows).or_else(no_room);
-        let of_node = is_of_node(asked_by);
+        self.on_disk_after(None, asked_by, asked, work, answer);
+    }
+
+    /// The same for what is first asked about, if `act` says what it is and to which file.
+    pub(super) fn on_disk_after<T: 'static>(
+        &self,
+        act: Option<(Act, PathBuf)>,
+        asked_by: &Request,
+        asked: Asked,
+        work: impl FnOnce(&mut Core) -> io::Result<T> + Send + 'static,
+        answer: impl FnOnce(io::Result<T>) + Send + 'static,
+    ) {
+        let trouble = self.shared.trouble();
+        if trouble.is_none() && act.is_none() {
+            return answer(self.quick(work));
+        }
+        let failure = trouble.as_ref().and_then(|trouble| {
+            let no_room =
+                || (trouble.packed && asked.needs > self.shared.room()).then_some(libc::ENOSPC);
+            trouble.error(asked.operation, asked.grows).or_else(no_room)
+        });
+        let (shared, age, of_node) = (Arc::clone(&self.shared), self.age, is_of_node(asked_by));
         if failure.is_some() {
             self.shared.count_failure(of_node);
         }
-        self.later(&trouble, asked.moves, of_node, move || {
+        let job: Job = Box::new(move || {
             answer(match failure {
                 Some(number) => Err(errno(number)),
                 None => shared.core_of(age).and_then(|mut core| work(&mut core)),
             });
         });
+        let gated = Arc::clone(&self.shared);
+        let job = match act {
+            Some((act, file)) => Box::new(move || gated.gate().pass(act, &file, job)),
+            None => job,
+        };
+        self.shared.schedule(trouble.as_ref(), asked.moves, of_node, job);
     }
 
-    fn later(
+    /// What the node is about to do to an inode, or to a name in it, if somebody asks.
+    pub(super) fn asked_act(
         &self,
-        trouble: &Trouble,
-        moves: u64,
-        of_node: bool,
-        job: impl FnOnce() + Send + 'static,
-    ) {
-        self.shared.schedule(Some(trouble), moves, of_node, Box::new(job));
+        asked_by: &Request,
+        act: Act,
+        (ino, name): (INodeNo, Option<&OsStr>),
+    ) -> Option<(Act, PathBuf)> {
+        if !is_of_node(asked_by) || self.shared.gate().wants() != Wants::Acts {
+            return None;
+        }
+        let path = self.shared.asked_name(Some(ino.0));
+        match name {
+            Some(name) if path == Path::new(".") => Some((act, name.into())),
+            Some(name) => Some((act, path.join(name))),
+            // A file without a name does not outlive a crash.
+            None => (!path.as_os_str().is_empty()).then_some((act, path)),
+        }
     }
 
     pub(super) fn sync(

@@ -16,11 +16,37 @@ use std::time::{Duration, Instant};
 /// What is left to do of an operation.
 pub(super) type Job = Box<dyn FnOnce() + Send>;
 
-/// Says of an fsync that is about to begin whether it is to be held. It gets the file's path below the
-/// mount, if it wants names.
-pub(super) type Asker = Arc<dyn Fn(&Path) -> bool + Send + Sync>;
+/// What a node is about to do to a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Act {
+    /// Make it durable.
+    Sync,
+    /// Write to it.
+    Write,
+    /// Give it another name; the path is the new one.
+    Rename,
+    /// Take its name away.
+    Remove,
+}
 
-/// Holds fsyncs.
+/// Says of what is about to begin whether it is to be held. It gets the file's path below the mount, if
+/// it wants names.
+pub(super) type Asker = Arc<dyn Fn(Act, &Path) -> bool + Send + Sync>;
+
+/// What an asker is asked about.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Wants {
+    /// Syncs, of whichever file.
+    #[default]
+    Syncs,
+    /// Syncs, with the names of their files.
+    Names,
+    /// Every [`Act`], with names.
+    Acts,
+}
+
+/// Holds fsyncs, and for an asker that wants them also writes and changes of names.
 #[derive(Default)]
 pub(super) struct Gate {
     state: Mutex<State>,
@@ -33,8 +59,8 @@ struct State {
     to_pass: Option<u64>,
     /// Asked of every sync that would pass.
     asker: Option<Asker>,
-    wants_names: bool,
-    held: Vec<Job>,
+    wants: Wants,
+    held: Vec<(Act, Job)>,
     /// All syncs there have been.
     seen: u64,
 }
@@ -50,14 +76,14 @@ impl Gate {
     }
 
     /// Has every sync from now on asked about; one that is to be held is, and every later one.
-    pub(super) fn ask(&self, asker: Asker, wants_names: bool) {
+    pub(super) fn ask(&self, asker: Asker, wants: Wants) {
         let mut state = self.state();
-        (state.asker, state.wants_names) = (Some(asker), wants_names);
+        (state.asker, state.wants) = (Some(asker), wants);
     }
 
-    /// Whether somebody asks which files are synced.
-    pub(super) fn wants_names(&self) -> bool {
-        self.state().wants_names
+    /// What the asker is asked about.
+    pub(super) fn wants(&self) -> Wants {
+        self.state().wants
     }
 
     /// Whether a sync is held, waiting up to `bound` for one.
@@ -71,8 +97,13 @@ impl Gate {
     pub(super) fn release(&self) -> usize {
         let held = self.take();
         let n_held = held.len();
-        held.into_iter().for_each(|job| job());
+        held.into_iter().for_each(|(_, job)| job());
         n_held
+    }
+
+    /// Lets held syncs go, and ends all else without doing it: its process was killed before it.
+    pub(super) fn release_syncs(&self) {
+        self.take().into_iter().filter(|(act, _)| *act == Act::Sync).for_each(|(_, job)| job());
     }
 
     /// Ends what is held without doing it, as a power cut does.
@@ -80,7 +111,7 @@ impl Gate {
         drop(self.take());
     }
 
-    fn take(&self) -> Vec<Job> {
+    fn take(&self) -> Vec<(Act, Job)> {
         let mut state = self.state();
         state.to_pass = None;
         std::mem::take(&mut state.held)
@@ -91,12 +122,12 @@ impl Gate {
         self.state().seen
     }
 
-    /// Does a sync of a file, or puts it aside.
-    pub(super) fn pass(&self, file: &Path, job: Job) {
+    /// Does something to a file, or puts it aside.
+    pub(super) fn pass(&self, act: Act, file: &Path, job: Job) {
         let mut state = self.state();
-        state.seen += 1;
-        if state.holds_next(file) {
-            state.held.push(job);
+        state.seen += u64::from(act == Act::Sync);
+        if state.holds_next(act, file) {
+            state.held.push((act, job));
             self.arrived.notify_all();
         } else {
             drop(state);
@@ -108,12 +139,12 @@ impl Gate {
 impl State {
     /// Whether the next sync is to be held. Once one is, all are: a disk that held the one and did
     /// another would make durable what waits.
-    fn holds_next(&mut self, file: &Path) -> bool {
+    fn holds_next(&mut self, act: Act, file: &Path) -> bool {
         if let Some(left @ 1..) = &mut self.to_pass {
-            *left -= 1;
+            *left -= u64::from(act == Act::Sync);
             return false;
         }
-        if self.to_pass.is_none() && self.asker.as_ref().is_some_and(|asker| asker(file)) {
+        if self.to_pass.is_none() && self.asker.as_ref().is_some_and(|asker| asker(act, file)) {
             self.to_pass = Some(0);
         }
         self.to_pass.is_some()
@@ -213,13 +244,13 @@ mod tests {
         let (gate, done, asked) =
             (Gate::default(), Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
         let n_asked = Arc::clone(&asked);
-        gate.ask(Arc::new(move |_| n_asked.fetch_add(1, Ordering::SeqCst) == 1), false);
+        gate.ask(Arc::new(move |_, _| n_asked.fetch_add(1, Ordering::SeqCst) == 1), Wants::Syncs);
         let sync = || {
             let done = Arc::clone(&done);
             let add = move || {
                 done.fetch_add(1, Ordering::SeqCst);
             };
-            gate.pass(Path::new("log"), Box::new(add));
+            gate.pass(Act::Sync, Path::new("log"), Box::new(add));
             gate.wait_held(Duration::ZERO)
         };
         assert_eq!([sync(), sync(), sync()], [false, true, true]);
@@ -249,14 +280,27 @@ mod tests {
     }
 
     #[test]
+    fn a_kill_comes_before_a_held_write_and_after_a_held_sync() {
+        let (gate, (done, seen)) = (Gate::default(), mpsc::channel());
+        gate.ask(Arc::new(|act, _| act == Act::Rename), Wants::Acts);
+        for act in [Act::Write, Act::Rename, Act::Write, Act::Sync] {
+            let done = done.clone();
+            gate.pass(act, Path::new("log"), Box::new(move || done.send(act).unwrap()));
+        }
+        gate.release_syncs();
+        assert_eq!(seen.try_iter().collect::<Vec<Act>>(), [Act::Write, Act::Sync]);
+        assert_eq!(gate.seen(), 1);
+    }
+
+    #[test]
     fn an_abandoned_sync_is_never_done() {
         let (gate, done) = (Gate::default(), Arc::new(AtomicU64::new(0)));
-        gate.ask(Arc::new(|_| true), false);
+        gate.ask(Arc::new(|_, _| true), Wants::Syncs);
         let counted = Arc::clone(&done);
         let count = move || {
             counted.fetch_add(1, Ordering::SeqCst);
         };
-        gate.pass(Path::new("log"), Box::new(count));
+        gate.pass(Act::Sync, Path::new("log"), Box::new(count));
         gate.abandon();
         assert_eq!((gate.release(), done.load(Ordering::SeqCst)), (0, 0));
     }

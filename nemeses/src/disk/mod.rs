@@ -44,6 +44,7 @@ mod tests;
 
 pub use self::core::Flip;
 pub use self::core::Lost;
+pub use gate::Act;
 pub use mount::{mount, open_device, share, unmount};
 pub use rules::{Cut, Rules};
 pub use serve::{Caching, Disk, Served};

@@ -18,6 +18,7 @@ use super::answers::{
 };
 use super::asked::{Asked, Requests, is_of_node, owner_of};
 use super::core::{Astray, BLOCK, Core, errno};
+use super::gate::Act;
 use super::inode::{Kind, now};
 use super::serve::Caching;
 use super::trouble::Operation;
@@ -149,9 +150,10 @@ impl Filesystem for Requests {
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let act = self.asked_act(request, Act::Remove, (parent, Some(name)));
         let name = name.to_owned();
         let work = move |core: &mut Core| core.remove(parent.0, &name, false);
-        self.on_disk(request, Asked::of(Operation::Names), work, |removed| {
+        self.on_disk_after(act, request, Asked::of(Operation::Names), work, |removed| {
             answer_empty(reply, removed)
         });
     }
@@ -174,6 +176,7 @@ impl Filesystem for Requests {
         flags: RenameFlags,
         reply: ReplyEmpty,
     ) {
+        let act = self.asked_act(request, Act::Rename, (to, Some(new_name)));
         let (name, new_name) = (name.to_owned(), new_name.to_owned());
         let work = move |core: &mut Core| {
             let (from, to) = ((from.0, name.as_os_str()), (to.0, new_name.as_os_str()));
@@ -184,7 +187,7 @@ impl Filesystem for Requests {
                 _ => Err(errno(libc::EINVAL)),
             }
         };
-        self.on_disk(request, Asked::of(Operation::Names), work, |renamed| {
+        self.on_disk_after(act, request, Asked::of(Operation::Names), work, |renamed| {
             answer_empty(reply, renamed)
         });
     }
@@ -276,7 +279,7 @@ impl Filesystem for Requests {
         _handle: FileHandle,
         offset: u64,
         data: &[u8],
-        _write_flags: WriteFlags,
+        write_flags: WriteFlags,
         flags: OpenFlags,
         _lock: Option<LockOwner>,
         reply: ReplyWrite,
@@ -294,10 +297,15 @@ impl Filesystem for Requests {
             Ok(()) => reply.written(count),
             Err(error) => reply.error(error.into()),
         };
-        let Some(trouble) = self.shared.trouble() else {
+        // What the kernel writes back was written earlier: no kill takes that back.
+        let is_own = !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let act = is_own.then(|| self.asked_act(request, Act::Write, (ino, None))).flatten();
+        let trouble = self.shared.trouble();
+        if trouble.is_none() && act.is_none() {
             // The usual way, without a copy of the bytes.
             return answer(self.quick(|core| write(core, data)));
-        };
+        }
+        let trouble = trouble.unwrap_or_default();
         let end = offset + data.len() as u64;
         let grows =
             trouble.full && self.quick(|core| Ok(core.inode(ino.0)?.length < end)).unwrap_or(true);
@@ -320,7 +328,7 @@ impl Filesystem for Requests {
                 _ => write(core, bytes),
             }
         };
-        self.on_disk(request, Asked::to_write(u64::from(count), grows), work, answer);
+        self.on_disk_after(act, request, Asked::to_write(u64::from(count), grows), work, answer);
     }
 
     fn fallocate(

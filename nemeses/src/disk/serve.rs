@@ -14,7 +14,7 @@ use fuser::{Config, Session, SessionACL};
 use super::asked::Requests;
 use super::core::{Astray, Core, Flip, Lost, errno};
 use super::forget::Forgets;
-use super::gate::{Gate, Job, Later};
+use super::gate::{Act, Gate, Job, Later, Wants};
 use super::probe::FILE as PROBE;
 use super::rules::{Cut, Rules};
 use super::store::Store;
@@ -229,13 +229,18 @@ impl Disk {
     /// it is, and all after it, until [`Disk::release`]. It is asked on the disk's own thread, so
     /// it must neither wait nor use the disk.
     pub fn ask_before_fsync(&self, asker: impl Fn() -> bool + Send + Sync + 'static) {
-        self.0.gate.ask(Arc::new(move |_| asker()), false);
+        self.0.gate.ask(Arc::new(move |_, _| asker()), Wants::Syncs);
     }
 
     /// The same for an asker that is told which file is synced, by its path below the mount; the path is
     /// empty where the whole disk is.
     pub fn ask_before_fsync_of(&self, asker: impl Fn(&Path) -> bool + Send + Sync + 'static) {
-        self.0.gate.ask(Arc::new(asker), true);
+        self.0.gate.ask(Arc::new(move |_, file| asker(file)), Wants::Names);
+    }
+
+    /// The same for an asker that is also asked before the node writes, renames or removes a file.
+    pub fn ask_before_acts(&self, asker: impl Fn(Act, &Path) -> bool + Send + Sync + 'static) {
+        self.0.gate.ask(Arc::new(asker), Wants::Acts);
     }
 
     /// Whether an fsync is held; waits up to `bound` for one.
@@ -246,6 +251,11 @@ impl Disk {
     /// Lets held fsyncs do their work, and says how many they were.
     pub fn release(&self) -> usize {
         self.0.gate.release()
+    }
+
+    /// The same for a node that was killed: held writes and changes of names are not done.
+    pub fn release_killed(&self) {
+        self.0.gate.release_syncs();
     }
 
     /// How many fsyncs the disk was asked for.
@@ -402,7 +412,7 @@ impl Shared {
         let pass = move || {
             // Nobody waits for a probe's fsync.
             if of_node {
-                gated.gate().pass(&gated.asked_name(ino), job);
+                gated.gate().pass(Act::Sync, &gated.asked_name(ino), job);
             } else {
                 job();
             }
@@ -410,9 +420,9 @@ impl Shared {
         self.schedule(self.trouble().as_ref(), 0, of_node, Box::new(pass));
     }
 
-    /// The path of a file that is synced, if somebody asks.
-    fn asked_name(&self, ino: Option<u64>) -> PathBuf {
-        let ino = ino.filter(|_| self.gate.wants_names());
+    /// The path of a file or a folder, if somebody asks.
+    pub(super) fn asked_name(&self, ino: Option<u64>) -> PathBuf {
+        let ino = ino.filter(|_| self.gate.wants() != Wants::Syncs);
         ino.and_then(|ino| self.core().path_of(ino)).unwrap_or_default()
     }
 

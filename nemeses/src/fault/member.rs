@@ -7,6 +7,7 @@ use super::family::{Asks, Family, Scene, hits_no_target, hits_target};
 use super::{Fault, FaultInfo, Mechanism, Resolved};
 use crate::capability::Capability;
 use crate::ordered::Gather;
+use crate::partition;
 use crate::target::{
     Skipped, TargetChoice, check_all, check_names, unless_down_or_paused, unless_spare,
 };
@@ -44,6 +45,20 @@ pub(super) const SHRINK: FaultInfo = FaultInfo {
     },
 };
 
+pub(super) const SECEDE: FaultInfo = FaultInfo {
+    name: "secede",
+    about: "cut the leader off and ask it to remove the others, which it cannot decide; the heal lets it lead again",
+    needs: &[Capability::Membership, Capability::Leader],
+    nodes_min: 3,
+    mechanism: Mechanism::Cuts,
+    draw: |_| Fault::Secede(Secede {}),
+};
+
+/// Cuts the leader off and asks it, and nobody else, to remove the other members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Secede {}
+
 /// Hands the leadership over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -71,6 +86,40 @@ pub struct Shrink {
     pub to: u32,
 }
 
+/// Skips a fault that removes members while another one does. With two out of three gone, the third
+/// would be a cluster of its own.
+fn unless_members_are_out(now: &State) -> Result<(), Skipped> {
+    match now.removed.first() {
+        Some(out) => Err(Skipped(format!(
+            "another fault has removed {out}, and only one fault at a time removes members"
+        ))),
+        None => Ok(()),
+    }
+}
+
+impl Family for Secede {
+    fn info(&self) -> &'static FaultInfo {
+        &SECEDE
+    }
+
+    hits_no_target!();
+
+    fn asks(&self) -> Asks {
+        Asks::LEADER
+    }
+
+    /// The world gets the cut alone: the request is to come to nothing.
+    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
+        unless_members_are_out(scene.now)?;
+        let unfit = |node: &str| {
+            unless_spare(scene.now)(node).or_else(|| unless_down_or_paused(scene.now)(node))
+        };
+        let nodes = TargetChoice::Leader.settle(scene, unfit)?;
+        let cuts = nodes.iter().flat_map(|alone| partition::isolate(alone, scene.nodes)).gather();
+        Ok(Resolved { nodes, key: None, state: State { cuts, ..State::default() } })
+    }
+}
+
 impl Family for Shrink {
     fn info(&self) -> &'static FaultInfo {
         &SHRINK
@@ -96,11 +145,7 @@ impl Family for Shrink {
     /// Those that stay run, so that they are a cluster: who is down or stopped changes places with
     /// one that is not.
     fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        if let Some(out) = scene.now.removed.first() {
-            return Err(Skipped(format!(
-                "another fault has removed {out}, and only one fault at a time removes members"
-            )));
-        }
+        unless_members_are_out(scene.now)?;
         let is_away = |node: &&String| unless_down_or_paused(scene.now)(node).is_some();
         let (away, here): (Vec<&String>, Vec<&String>) = self.order.iter().partition(is_away);
         let to = self.to as usize;
@@ -158,12 +203,7 @@ impl Family for Membership {
     }
 
     fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        // One at a time: with two out of three gone the third would be a cluster of its own.
-        if let Some(out) = scene.now.removed.first() {
-            return Err(Skipped(format!(
-                "another fault has removed {out}, and only one fault at a time removes members"
-            )));
-        }
+        unless_members_are_out(scene.now)?;
         let nodes = self.target.settle(scene, unless_spare(scene.now))?;
         let state = State { removed: nodes.iter().cloned().gather(), ..State::default() };
         Ok(Resolved { nodes, key: self.target.key(scene.roles), state })

@@ -48,7 +48,7 @@ use self::links::{
     BlackHole, ClientCut, Corrupt, CorruptPastChecksum, Delay, Duplicate, Flapping, LinkFault,
     Loss, Narrow, Reordering, Reset, SlowReceiver, Swizzle,
 };
-use self::member::{Membership, Shrink, Transfer};
+use self::member::{Membership, Secede, Shrink, Transfer};
 use self::partition::Partition;
 use self::process::{Kill, Pause, RestartStorm, Stutter};
 pub use self::resolved::{Pulse, Resolved};
@@ -171,6 +171,7 @@ pub const FAULTS: &[FaultInfo] = &[
     spare::GROW,
     spare::REPLACE,
     certificates::CERTIFICATES,
+    member::SECEDE,
 ];
 
 /// One fault, as a plan has it.
@@ -273,6 +274,8 @@ pub enum Fault {
     Certificates(Certificates),
     /// Run a command of the user's own.
     Command(Command),
+    /// Cut the leader off and ask it to remove the others.
+    Secede(Secede),
 }
 
 impl FaultInfo {
@@ -373,6 +376,7 @@ macro_rules! as_family {
             Fault::Replace(fault) => fault,
             Fault::Certificates(fault) => fault,
             Fault::Command(fault) => fault,
+            Fault::Secede(fault) => fault,
         }
     };
 }
@@ -425,6 +429,7 @@ impl Fault {
                 && self.pulse().is_none();
         match self {
             Fault::Power(Power { hits }) | Fault::Torn(Torn { hits, .. }) => hits.n_hit(n_members),
+            Fault::Secede(_) => 1,
             _ if is_steady
                 || matches!(self, Fault::Memory(_) | Fault::DiskFull(_) | Fault::ReadOnly(_)) =>
             {

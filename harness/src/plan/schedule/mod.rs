@@ -143,11 +143,18 @@ pub fn draw(
     let hunts = recipe.aim == Aim::Drawn
         && rhythm.is_some_and(|rhythm| rhythm.takes_over_ms > 0)
         && capabilities.contains(&Capability::Leader);
+    // At crash points a change of the members is only an occasion. Stores that need seconds of calm for
+    // one would never get to it.
+    let is_beside = |kind: &str| {
+        recipe.aim == Aim::CrashPoint && kind == "membership" && recipe.kinds.len() > 1
+    };
+    let changes_members =
+        recipe.kinds.iter().any(|kind| is_beside(kind)) && matches!(system, SystemPlan::Raft(_));
     let mut round: Vec<&String> = Vec::new();
     let mut schedule = Vec::new();
     for (place, (at_ms, for_ms)) in periods.into_iter().enumerate() {
         if round.is_empty() {
-            round = recipe.kinds.iter().collect();
+            round = recipe.kinds.iter().filter(|kind| !is_beside(kind)).collect();
             shuffle(&mut round, &mut kinds);
         }
         let kind = round.pop().expect("a round was just dealt");
@@ -164,6 +171,11 @@ pub fn draw(
                 fault: as_aimed(recipe.aim, Fault::draw(kind, &mut dice)),
                 struck: None,
             });
+        }
+        if changes_members && place % 3 == 1 {
+            dice.aim = None;
+            let (id, fault) = (schedule.len() as u64, Fault::draw("membership", &mut dice));
+            schedule.push(Injection { id, at_ms, for_ms, when: None, fault, struck: None });
         }
         if schedule.len() > INJECTIONS_MAX {
             return Err(format!(
@@ -201,7 +213,8 @@ fn aims_of(
     let n_together = match aim {
         Aim::Drawn | Aim::All | Aim::Combined => return vec![None],
         Aim::Leader => return vec![Some(TargetChoice::Leader)],
-        Aim::CrashPoint => return vec![Some(TargetChoice::Source)],
+        // The second one waits through the election and the return that the first one causes.
+        Aim::CrashPoint => return vec![Some(TargetChoice::Source); 2],
         Aim::OneNode => return vec![Some(TargetChoice::Node(one_node.to_owned()))],
         Aim::Minority => nodes.len() - majority,
         // Of an even number half is enough.

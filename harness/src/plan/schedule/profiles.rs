@@ -185,11 +185,11 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "crash-points",
-        about: "nodes lose power or are killed right before they sync a file, at each kind of sync, rare ones first",
-        kinds: &["power", "kill"],
+        about: "nodes lose power or are killed right before they write, sync or rename a file, at each such point, rare ones first",
+        kinds: &["power", "kill", "membership"],
         aim: Aim::CrashPoint,
-        // Some stores need two seconds to serve again.
-        every_ms: Some((2_800, 3_600)),
+        // Of pairs. Some stores need two seconds to serve again.
+        every_ms: Some((3_400, 4_200)),
         for_ms: For::Between(400, 900),
         intensity: (0, 100),
         in_pairs: false,
@@ -205,6 +205,7 @@ pub const PROFILES: &[Profile] = &[
             "transfer",
             "membership",
             "shrink",
+            "secede",
             "grow",
             "slow-disk",
             "fsync",

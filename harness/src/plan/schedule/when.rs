@@ -27,8 +27,8 @@ pub enum When {
     /// yet. Works with every program, as the data folder is then one of Squall's disks. A write
     /// with `O_DSYNC` does not count.
     BeforeFsync(Nth),
-    /// A node syncs a file at a point where it was crashed least often, and its disk holds the call.
-    /// Rare points come first. Works as `before-fsync` does.
+    /// A node is about to write, sync, rename or remove a file, at a point where nodes were crashed
+    /// least often, and its disk holds the call. Rare points come first. Works as `before-fsync` does.
     CrashPoint {},
     /// A packet is about to enter its link, and the switch holds it and everything after it on its
     /// connection. Works with every program, on the network `switch`.

@@ -5,12 +5,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use squall_checker::sorting;
+use squall_workloads::Outcome;
 
 /// What clients are at: the keys they work on, which is what "a key in use" means to a fault, and
 /// how much they have done.
 pub(crate) struct Activity {
     keys: Vec<Mutex<Option<Arc<str>>>>,
     completed: AtomicU64,
+    succeeded: AtomicU64,
 }
 
 impl Activity {
@@ -19,12 +21,18 @@ impl Activity {
         Arc::new(Activity {
             keys: (0..clients).map(|_| Mutex::default()).collect(),
             completed: AtomicU64::new(0),
+            succeeded: AtomicU64::new(0),
         })
     }
 
     /// Operations that came to an end of any kind.
     pub(crate) fn completed(&self) -> u64 {
         self.completed.load(Ordering::Relaxed)
+    }
+
+    /// Operations that the store has done.
+    pub(crate) fn succeeded(&self) -> u64 {
+        self.succeeded.load(Ordering::Relaxed)
     }
 
     /// Says that a client begins an operation on this key.
@@ -35,7 +43,8 @@ impl Activity {
     }
 
     /// Says that an operation came to an end.
-    pub(crate) fn complete(&self) {
+    pub(crate) fn complete(&self, outcome: &Outcome) {
+        self.succeeded.fetch_add(u64::from(matches!(outcome, Outcome::Ok(_))), Ordering::Relaxed);
         self.completed.fetch_add(1, Ordering::Relaxed);
     }
 

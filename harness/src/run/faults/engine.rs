@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use squall_nemeses::{Fault, Mechanism, State, Topology, World};
+use squall_nemeses::{Capability, Fault, Mechanism, State, World};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -22,7 +22,7 @@ use super::network::Network;
 use super::targets::Targets;
 use super::triggers::gate::Watch;
 use super::triggers::{Event, Triggers};
-use crate::plan::Injection;
+use crate::plan::{Injection, Plan};
 use crate::run::cluster::Cluster;
 use crate::run::record::RecorderHandle;
 use crate::systems::cluster_file::OwnFaults;
@@ -47,11 +47,13 @@ impl Engine {
         history: RecorderHandle,
         activity: &Arc<Activity>,
         watch: Arc<Watch>,
-        topology: Option<Topology>,
+        plan: &Plan,
         own: Option<Arc<OwnFaults>>,
     ) -> Arc<Engine> {
         let world = Arc::default();
-        let membership = Membership::new(cluster, &world);
+        let can_transfer = plan.system.capabilities().contains(&Capability::Transfer);
+        let membership = Membership::new(cluster, &world, can_transfer);
+        let topology = plan.topology.clone();
         let targets = Arc::new(Targets::new(cluster, &membership, activity, topology, &world));
         Arc::new(Engine {
             mechanisms: mechanism::all(cluster, network, &membership, own),
@@ -141,6 +143,7 @@ impl Engine {
             None => None,
         };
         let due = Instant::now();
+        self.triggers.announce(&injection.fault);
         let injected = self.inject(&injection, event.as_ref(), (last, end)).await?;
         if let (Some(turn), Injected::As(..)) = (&turn, &injected) {
             turn.change_program();
@@ -152,7 +155,7 @@ impl Engine {
         };
         match injected {
             Injected::Not => Ok(()),
-            Injected::As(resolved, since) => {
+            Injected::As(resolved, since, secession) => {
                 // It lasts as long as planned, however long it waited for its role and its turn,
                 // but never past the storm for that, unless it came after it.
                 let until = match last {
@@ -166,7 +169,7 @@ impl Engine {
                     None => None,
                 };
                 self.mechanism_of(&injection.fault)?.hold(&resolved, until).await?;
-                self.heal(&injection, &resolved, Course { pulses, packet }).await
+                self.heal(&injection, &resolved, Course { pulses, packet, secession }).await
             }
             Injected::Perhaps => {
                 tokio::time::sleep_until(due + lasts).await;

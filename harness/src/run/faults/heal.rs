@@ -9,6 +9,7 @@ use tracing::info;
 
 use super::engine::Engine;
 use super::mechanism::Transition;
+use super::membership::secession::Secession;
 use super::probe::{Healed, Probe};
 use super::pulse::Pulses;
 use super::stages::{Fill, stage, value};
@@ -20,6 +21,8 @@ pub(super) struct Course {
     pub(super) pulses: Option<Pulses>,
     /// What became of the packet that it waited for, if it did, when it was let go.
     pub(super) packet: Option<Released>,
+    /// What a leader was asked for behind its cut.
+    pub(super) secession: Option<Secession>,
 }
 
 impl Engine {
@@ -57,8 +60,13 @@ impl Engine {
             world: Some(world),
         };
         let Some(probe) = mechanism.verify_healed(&mut fault).await? else { return Ok(()) };
-        let Course { pulses, packet } = course;
-        let probe = value(Healed { probe, beats: pulses, packet });
+        drop(fault);
+        let Course { pulses, packet, secession } = course;
+        let request = match secession {
+            Some(secession) => Some(self.membership.reunite(secession).await?),
+            None => None,
+        };
+        let probe = value(Healed { probe, beats: pulses, packet, request });
         info!(%probe, "healed");
         self.history.fault(kind, stage(id, Stage::Healed).probe(probe));
         Ok(())

@@ -2,12 +2,13 @@
 
 use anyhow::Result;
 use squall_checker::history::mark::Stage;
-use squall_nemeses::{Change, Receipt, Resolved};
+use squall_nemeses::{Change, Fault, Receipt, Resolved};
 use tokio::time::Instant;
 use tracing::info;
 
 use super::engine::{Engine, Last};
 use super::mechanism::Transition;
+use super::membership::secession::Secession;
 use super::stages::{Fill, skipped, stage, value};
 use super::triggers::Event;
 use crate::plan::Injection;
@@ -16,8 +17,8 @@ use crate::plan::Injection;
 pub(super) enum Injected {
     /// Nothing was done.
     Not,
-    /// It is in force, since then.
-    As(Box<Resolved>, Instant),
+    /// It is in force, since then; a `secede` with its request.
+    As(Box<Resolved>, Instant, Option<Secession>),
     /// The system was asked and did not confirm it; it may come to be in force.
     Perhaps,
 }
@@ -61,6 +62,10 @@ impl Engine {
             return self.take_back(injection, &fault.update.change, why).await;
         }
         let since = Instant::now();
+        // Before the probe: a leader that is cut off soon knows it.
+        let seceding =
+            resolved.nodes.first().filter(|_| matches!(injection.fault, Fault::Secede(_)));
+        let secession = seceding.map(|leader| self.membership.secede(leader));
         let receipt = Receipt {
             back_end: mechanism.back_end(&fault),
             resolved: resolved.clone(),
@@ -75,7 +80,7 @@ impl Engine {
         info!(%probe, "probed");
         self.history.fault(kind, stage(id, Stage::Probed).probe(probe));
         drop(fault);
-        Ok(Injected::As(Box::new(resolved), since))
+        Ok(Injected::As(Box::new(resolved), since, secession))
     }
 
     /// What the system did not confirm is undone: when the fault's time is over, in case it happens

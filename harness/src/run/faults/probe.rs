@@ -49,6 +49,9 @@ pub(super) struct Healed {
     /// What became of the packet that the fault waited for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) packet: Option<Released>,
+    /// What came of the request of a `secede`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) request: Option<String>,
 }
 
 impl Seen {

@@ -130,9 +130,7 @@ pub(in crate::run::faults) async fn kill(
     // A process that waits for an answer of its disk dies only with the answer (fuse(4)), but then
     // before it can see it.
     let answer = move || match disk {
-        Some(disk) if power_stays => {
-            disk.release();
-        }
+        Some(disk) if power_stays => disk.release_killed(),
         Some(disk) => disk.turn_off(),
         None => {}
     };

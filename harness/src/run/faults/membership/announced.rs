@@ -223,7 +223,7 @@ impl Membership {
 
     /// Asks for a removal, upon which the node may end at any time from now on, unless it is
     /// certain that nothing came of it.
-    async fn remove(&self, leader: &Member, node: &str) -> Asked {
+    pub(super) async fn remove(&self, leader: &Member, node: &str) -> Asked {
         self.cluster.expect_departure(node, true);
         let asked = self
             .cluster

@@ -5,11 +5,13 @@
 //! again when everything else is healed ([`Membership::sweep`]).
 //!
 //! - [`requests`]: one request, repeated until a leader shows that it holds
+//! - [`secession`]: one request to a leader that is cut off
 //! - [`spares`]: nodes that run before they join and after they left
 //! - [`announced`], [`steps`]: nodes that are announced before they run, step by step
 
 mod announced;
 pub(crate) mod requests;
+pub(super) mod secession;
 mod spares;
 mod steps;
 
@@ -35,6 +37,8 @@ pub(super) struct Membership {
     cluster: Arc<Cluster>,
     /// What all faults in force ask for: held while a node is started or stopped.
     world: Arc<Mutex<World>>,
+    /// Whether the system hands its leadership over when it is asked to.
+    can_transfer: bool,
     /// Healed faults whose nodes nobody confirmed to be out, or in again.
     lingering: std::sync::Mutex<BTreeSet<u64>>,
     /// Spare nodes that were started, and that nobody has confirmed to be out again.
@@ -107,10 +111,15 @@ impl Injector for Membership {
 
 impl Membership {
     /// The members of a cluster whose faults ask for `world`.
-    pub(super) fn new(cluster: &Arc<Cluster>, world: &Arc<Mutex<World>>) -> Arc<Membership> {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        world: &Arc<Mutex<World>>,
+        can_transfer: bool,
+    ) -> Arc<Membership> {
         Arc::new(Membership {
             cluster: Arc::clone(cluster),
             world: Arc::clone(world),
+            can_transfer,
             lingering: std::sync::Mutex::default(),
             staying: std::sync::Mutex::default(),
             turn: Mutex::default(),

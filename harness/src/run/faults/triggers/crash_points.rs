@@ -1,35 +1,91 @@
-//! Where nodes sync what they wrote, and where they were crashed already.
+//! Where nodes write, sync, rename and remove files, and where they were crashed already.
 //!
-//! A point is what a file is for, the node's role, and what the cluster is going through: no two runs
-//! sync the same file as the same of all syncs. All points are learned from the first sync on. A crash
-//! waits for the one that was tried least often, and among those for the rarest: elections, snapshots and
-//! compactions come a few times in a run, and appends all the time.
+//! No two runs do the same thing as the same of all their calls. So a point is an act, what the file is
+//! for, the node's role, and, shortly after an event, that event and a count since it. All points are
+//! learned while the run goes on.
+//!
+//! Points after an event are rare and over in a moment, so a crash that waits takes an untried one at
+//! once. Every other crash leaves the store time to serve again, and takes the usual point that was
+//! tried least often: only a store that serves has something to lose.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
+use squall_nemeses::disk::Act;
 use tokio::time::Instant;
 
-/// For how long a change of the leader, or the return of a node, is what the cluster goes through.
+/// For how long an event is what a node goes through.
 const EVENT_LASTS: Duration = Duration::from_millis(1_000);
 
-/// A node that syncs nothing for so long under load was away.
-const AWAY: Duration = Duration::from_millis(400);
+/// So many acts of one kind after an event are points of their own.
+const COUNTED: u32 = 3;
+
+/// How long after a crash the store is left alone, but for points after an event.
+const SERVES_AFTER: Duration = Duration::from_millis(2_500);
 
 /// How long a crash waits for a rarer point than those that come.
-const PATIENCE: Duration = Duration::from_millis(900);
+const PATIENCE: Duration = Duration::from_millis(500);
+
+/// What a node is going through.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    /// It came back after a crash.
+    Return,
+    /// Another node leads.
+    Election,
+    /// The members change.
+    Members,
+    /// It has renamed or removed a file, as snapshots and compactions do.
+    Compaction,
+}
+
+/// A moment in the life of a node that comes again in other runs.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Point {
+    /// The act and the file: `sync of wal/#`.
+    site: String,
+    /// Whether the node leads, if anybody is known to.
+    leads: Option<bool>,
+    /// The event, and which act of this site it is since then.
+    after: Option<(Phase, u32)>,
+    /// Whether it renames or removes, which is an event of its own.
+    changes_names: bool,
+}
+
+impl Point {
+    fn is_rare(&self) -> bool {
+        self.after.is_some() || self.changes_names
+    }
+}
+
+impl fmt::Display for Point {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let role = self.leads.map(|leads| if leads { " of the leader" } else { " of a follower" });
+        write!(formatter, "{}{}", self.site, role.unwrap_or_default())?;
+        let Some((phase, count)) = self.after else { return Ok(()) };
+        let event = match phase {
+            Phase::Return => "its return",
+            Phase::Election => "an election",
+            Phase::Members => "a change of members",
+            Phase::Compaction => "a compaction",
+        };
+        write!(formatter, ", number {count} after {event}")
+    }
+}
 
 /// What is known of all points.
 #[derive(Debug, Default)]
 pub(super) struct Points {
-    tallies: BTreeMap<String, Tally>,
-    /// When each node synced last, and since when it is there again.
-    nodes: BTreeMap<String, (Instant, Instant)>,
-    /// Who led last, and since when.
-    leader: Option<(String, Instant)>,
+    tallies: BTreeMap<Point, Tally>,
+    nodes: BTreeMap<String, Node>,
+    /// Who led last. Not everybody is asked all the time, so it leads until somebody else does.
+    leader: Option<String>,
     /// Since when a crash waits.
     armed: Option<Instant>,
+    /// When the last crash was, and whether its point was rare.
+    last_crash: Option<(Instant, bool)>,
 }
 
 #[derive(Debug, Default)]
@@ -38,71 +94,107 @@ struct Tally {
     n_tried: u64,
 }
 
+#[derive(Debug, Default)]
+struct Node {
+    /// Its last event, and when that was.
+    event: Option<(Phase, Instant)>,
+    /// The acts since then, by site.
+    counts: BTreeMap<String, u32>,
+    /// Whether its next act is the first after a crash.
+    is_crashed: bool,
+}
+
+impl Node {
+    fn begin(&mut self, now: Instant, phase: Phase) {
+        self.event = Some((phase, now));
+        self.counts.clear();
+    }
+
+    fn phase(&self, now: Instant) -> Option<Phase> {
+        self.event.filter(|(_, since)| now - *since < EVENT_LASTS).map(|(phase, _)| phase)
+    }
+}
+
 impl Points {
     /// A crash waits from now on.
     pub(super) fn arm(&mut self, now: Instant) {
         self.armed = Some(now);
     }
 
-    /// Takes in that a node is about to sync a file, and names the point. `leader` is the only one that
-    /// is known to lead.
+    /// All nodes go through something from now on.
+    pub(super) fn begin_for_all(&mut self, now: Instant, phase: Phase) {
+        self.nodes.values_mut().for_each(|node| node.begin(now, phase));
+    }
+
+    /// Takes in that a node is about to do something to a file, and names the point. `leader` is the only
+    /// one that is known to lead.
     pub(super) fn see(
         &mut self,
         now: Instant,
-        (node, file): (&str, &Path),
+        (name, act, file): (&str, Act, &Path),
         leader: Option<&str>,
-    ) -> String {
-        let before = self.nodes.get(node).copied();
-        let since = match before {
-            Some((last, since)) if now - last < AWAY => since,
-            _ => now,
-        };
-        self.nodes.insert(node.to_owned(), (now, since));
-        if let Some(leader) = leader
-            && self.leader.as_ref().is_none_or(|(known, _)| known.as_str() != leader)
-        {
-            if self.leader.is_none() {
+    ) -> Point {
+        if leader.is_some() && leader != self.leader.as_deref() {
+            match self.leader {
                 // What was seen before has no roles, and never comes again.
-                self.tallies.clear();
+                None => self.tallies.clear(),
+                Some(_) => self.begin_for_all(now, Phase::Election),
             }
-            self.leader = Some((leader.to_owned(), now));
+            self.leader = leader.map(str::to_owned);
         }
-        let is_new = |since: Instant| now - since < EVENT_LASTS;
-        let phase = if is_new(since) {
-            ", after its return"
-        } else if self.leader.as_ref().is_some_and(|(_, since)| is_new(*since)) {
-            ", after an election"
-        } else {
-            ""
+        let node = self.nodes.entry(name.to_owned()).or_default();
+        if std::mem::take(&mut node.is_crashed) {
+            node.begin(now, Phase::Return);
+        }
+        let (verb, changes_names) = match act {
+            Act::Rename => ("rename to", true),
+            Act::Remove => ("removal of", true),
+            Act::Write => ("write of", false),
+            _ => ("sync of", false),
         };
-        // Not everybody is asked all the time: who led last leads until somebody else does.
-        let role = match &self.leader {
-            Some((leader, _)) if leader == node => " of the leader",
-            Some(_) => " of a follower",
-            None => "",
-        };
-        let point = format!("sync of {}{role}{phase}", purpose(file));
+        let site = format!("{verb} {}", purpose(file));
+        let after = node.phase(now).and_then(|phase| {
+            let count = node.counts.entry(site.clone()).or_default();
+            *count += 1;
+            (*count <= COUNTED).then_some((phase, *count))
+        });
+        // A node that returns tidies up, which is a part of its return.
+        if changes_names && node.phase(now) != Some(Phase::Return) {
+            node.begin(now, Phase::Compaction);
+        }
+        let leads = self.leader.as_deref().map(|leader| leader == name);
+        let point = Point { site, leads, after, changes_names };
         self.tallies.entry(point.clone()).or_default().n_seen += 1;
         point
     }
 
     /// Whether a crash that waits takes this point.
-    pub(super) fn is_due(&self, now: Instant, point: &str) -> bool {
-        let has_waited = |time: Duration| self.armed.is_some_and(|armed| now - armed > time);
-        let Some(own) = self.tallies.get(point) else { return false };
-        let least = self.tallies.values().map(|tally| tally.n_tried).min().unwrap_or(0);
-        if own.n_tried > least {
-            // What was tried less may never come again.
-            return has_waited(2 * PATIENCE);
+    pub(super) fn is_due(&self, now: Instant, point: &Point) -> bool {
+        let (Some(armed), Some(own)) = (self.armed, self.tallies.get(point)) else { return false };
+        let alike = || self.tallies.iter().filter(|(other, _)| other.is_rare() == point.is_rare());
+        let least = alike().map(|(_, tally)| tally.n_tried).min().unwrap_or(0);
+        let was_rare = self.last_crash.is_some_and(|(_, was_rare)| was_rare);
+        // Unlike other events, a change of the members does not come again with the next crash.
+        let is_now_or_never = matches!(point.after, Some((Phase::Members, _)))
+            && self.last_crash.is_none_or(|(at, _)| now - at > EVENT_LASTS);
+        if point.is_rare() && own.n_tried == least && (!was_rare || is_now_or_never) {
+            return true;
         }
-        let untried = self.tallies.values().filter(|tally| tally.n_tried == least);
-        let rarest = untried.map(|tally| tally.n_seen).min().unwrap_or(0);
-        own.n_seen <= rarest || has_waited(PATIENCE)
+        let serves = self.last_crash.map_or(armed, |(at, _)| armed.max(at + SERVES_AFTER));
+        let Some(waited) = now.checked_duration_since(serves) else { return false };
+        if own.n_tried > least || point.is_rare() {
+            // What was tried less may never come again, and some stores have rare points only.
+            return waited > 2 * PATIENCE;
+        }
+        let untried = alike().map(|(_, tally)| tally).filter(|tally| tally.n_tried == least);
+        own.n_seen <= untried.map(|tally| tally.n_seen).min().unwrap_or(0) || waited > PATIENCE
     }
 
-    /// A crash took this point.
-    pub(super) fn crash_at(&mut self, point: &str) {
-        self.tallies.entry(point.to_owned()).or_default().n_tried += 1;
+    /// A crash took this point of a node.
+    pub(super) fn crash_at(&mut self, now: Instant, node: &str, point: &Point) {
+        self.tallies.entry(point.clone()).or_default().n_tried += 1;
+        self.nodes.entry(node.to_owned()).or_default().is_crashed = true;
+        self.last_crash = Some((now, point.is_rare()));
     }
 }
 
@@ -150,26 +242,76 @@ mod tests {
         assert_eq!([of("log"), of("."), of("")], ["log", "the data folder", "the whole disk"]);
     }
 
-    #[test]
-    fn a_crash_takes_the_rarest_point_that_was_not_tried_and_does_not_wait_for_ever() {
-        let (mut points, began) = (Points::default(), Instant::now());
-        let at = |ms: u64| began + Duration::from_millis(ms);
-        let (wal, snap) = (Path::new("wal/1"), Path::new("snap/1"));
-        for ms in (0..2_000).step_by(50) {
-            points.see(at(ms), ("n1", wal), Some("n1"));
+    /// Points, and a clock in milliseconds.
+    struct Scene(Points, Instant);
+
+    impl Scene {
+        /// A leader has synced its log for two seconds.
+        fn busy() -> Scene {
+            let mut scene = Scene(Points::default(), Instant::now());
+            for ms in (0..2_000).step_by(50) {
+                scene.see(ms, Act::Sync, "wal/1");
+            }
+            scene
         }
-        let snapshot = points.see(at(2_010), ("n1", snap), Some("n1"));
-        let append = points.see(at(2_020), ("n1", wal), Some("n1"));
-        assert_eq!(append, "sync of wal/# of the leader");
-        points.arm(at(2_020));
-        assert!(points.is_due(at(2_030), &snapshot) && !points.is_due(at(2_030), &append));
-        assert!(points.is_due(at(3_000), &append), "the rare one does not come again");
-        points.crash_at(&append);
-        points.arm(at(3_000));
-        assert!(!points.is_due(at(4_000), &append), "others were not tried");
-        assert!(points.is_due(at(5_000), &append), "they never come");
-        let back = points.see(at(5_000), ("n1", wal), Some("n2"));
-        assert_eq!(back, "sync of wal/# of a follower, after its return");
-        assert!(points.is_due(at(5_000), &back), "nobody crashed there");
+
+        fn at(&self, ms: u64) -> Instant {
+            self.1 + Duration::from_millis(ms)
+        }
+
+        fn see(&mut self, ms: u64, act: Act, file: &str) -> Point {
+            self.0.see(self.at(ms), ("n1", act, Path::new(file)), Some("n1"))
+        }
+
+        fn is_due(&self, ms: u64, point: &Point) -> bool {
+            self.0.is_due(self.at(ms), point)
+        }
+    }
+
+    #[test]
+    fn a_point_is_an_act_a_file_a_role_and_a_count_since_an_event() {
+        let mut scene = Scene::busy();
+        let mut name = |ms, act, file| scene.see(ms, act, file).to_string();
+        assert_eq!(name(2_000, Act::Write, "wal/1"), "write of wal/# of the leader");
+        assert_eq!(name(2_001, Act::Rename, "snap/7"), "rename to snap/# of the leader");
+        for count in 1..=COUNTED {
+            let expected =
+                format!("sync of wal/# of the leader, number {count} after a compaction");
+            assert_eq!(name(2_002, Act::Sync, "wal/2"), expected);
+        }
+        assert_eq!(name(2_003, Act::Sync, "wal/2"), "sync of wal/# of the leader");
+        let elected =
+            scene.0.see(scene.at(4_000), ("n1", Act::Sync, Path::new("vote")), Some("n2"));
+        assert_eq!(elected.to_string(), "sync of vote of a follower, number 1 after an election");
+    }
+
+    #[test]
+    fn of_usual_points_a_crash_takes_the_least_frequent_and_does_not_wait_for_ever() {
+        let mut scene = Scene::busy();
+        let (seldom, often) =
+            (scene.see(2_010, Act::Sync, "db"), scene.see(2_020, Act::Sync, "wal/1"));
+        scene.0.arm(scene.at(2_020));
+        assert!(scene.is_due(2_030, &seldom) && !scene.is_due(2_030, &often));
+        assert!(scene.is_due(2_600, &often), "the other one does not come again");
+        scene.0.crash_at(scene.at(2_600), "n1", &often);
+        assert!(!scene.is_due(5_000, &seldom), "the store does not serve yet");
+        assert!(scene.is_due(5_200, &seldom) && !scene.is_due(5_700, &often), "one was not tried");
+        assert!(scene.is_due(6_200, &often), "it never comes");
+    }
+
+    #[test]
+    fn a_rare_point_is_taken_at_once_but_not_twice_in_a_row() {
+        let mut scene = Scene::busy();
+        let usual = scene.see(2_000, Act::Sync, "wal/1");
+        scene.0.arm(scene.at(2_000));
+        scene.0.crash_at(scene.at(2_000), "n1", &usual);
+        let first = scene.see(2_500, Act::Write, "wal/1");
+        assert_eq!(first.to_string(), "write of wal/# of the leader, number 1 after its return");
+        assert!(scene.is_due(2_500, &first));
+        scene.0.crash_at(scene.at(2_500), "n1", &first);
+        let second = scene.see(3_000, Act::Sync, "wal/1");
+        assert!(!scene.is_due(3_000, &second), "the store must serve in between");
+        scene.0.crash_at(scene.at(6_000), "n1", &usual);
+        assert!(!scene.is_due(6_500, &first) && scene.is_due(6_500, &second));
     }
 }

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
+use squall_nemeses::disk::Act;
 use squall_nemeses::receipt::HeldPacket;
 use squall_nemeses::switch::Released;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -25,7 +26,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::crash_points::Points;
+use super::crash_points::{Phase, Points};
 use crate::plan::schedule::packet::Packet;
 use crate::plan::schedule::when::{Seen, When};
 use crate::tasks;
@@ -54,7 +55,7 @@ pub(crate) struct Watch {
 struct State {
     waiting: Vec<Waiting>,
     leaders: BTreeSet<String>,
-    /// Where nodes sync their files.
+    /// Where nodes write, sync and rename their files.
     points: Points,
 }
 
@@ -99,7 +100,7 @@ impl Waiting {
         self.tell_of(node, leaders, packet, None)
     }
 
-    /// The same at a point where a node syncs.
+    /// The same at a crash point.
     fn keep_at(
         self,
         node: &str,
@@ -212,23 +213,33 @@ impl Watch {
         waiting.keep(node, &state.leaders, None)
     }
 
-    /// A disk tells which file a node is about to sync; whoever waited for it gets the node to keep, as
+    /// A disk tells what a node is about to do to a file; whoever waited for it gets the node to keep, as
     /// [`Watch::saw`] says.
-    pub(crate) fn saw_sync(&self, node: &str, file: &Path) -> Option<oneshot::Receiver<()>> {
+    pub(crate) fn saw_act(
+        &self,
+        node: &str,
+        act: Act,
+        file: &Path,
+    ) -> Option<oneshot::Receiver<()>> {
         let mut state = self.lock();
         let leader = state.leaders.first().filter(|_| state.leaders.len() == 1).cloned();
         let now = Instant::now();
-        let point = state.points.see(now, (node, file), leader.as_deref());
+        let point = state.points.see(now, (node, act, file), leader.as_deref());
         let (is_due, is_leader) = (state.points.is_due(now, &point), state.leaders.contains(node));
         let waiting = state.next_due(|when, _| match when {
             When::CrashPoint {} => is_due,
-            when => when.fits(node, is_leader, Seen::Syncs),
+            when => act == Act::Sync && when.fits(node, is_leader, Seen::Syncs),
         })?;
         let is_crash = waiting.when == (When::CrashPoint {});
         if is_crash {
-            state.points.crash_at(&point);
+            state.points.crash_at(now, node, &point);
         }
-        waiting.keep_at(node, &state.leaders, is_crash.then_some(point))
+        waiting.keep_at(node, &state.leaders, is_crash.then(|| point.to_string()))
+    }
+
+    /// The system is asked to change its members.
+    pub(crate) fn note_change_of_members(&self) {
+        self.lock().points.begin_for_all(Instant::now(), Phase::Members);
     }
 
     /// The switch tells of a packet; whoever waited for it gets it to keep, as [`Watch::saw`] says.

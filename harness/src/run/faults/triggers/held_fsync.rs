@@ -14,7 +14,8 @@ use super::gate::{HOLD_BOUND, Watch};
 use crate::plan::schedule::when::Seen;
 
 /// Lets whoever waits know of every fsync of a node, before it is done. To be called on the
-/// runtime, whose tasks let the fsyncs go. With `learns_points` they hear which file it is.
+/// runtime, whose tasks let the fsyncs go. With `learns_points` they also hear of writes and changes of
+/// names, and which file it is.
 pub(crate) fn watch(node: &str, disk: &Disk, events: &Arc<Watch>, learns_points: bool) {
     let (node, events, held, runtime) =
         (node.to_owned(), Arc::clone(events), disk.clone(), Handle::current());
@@ -28,8 +29,9 @@ pub(crate) fn watch(node: &str, disk: &Disk, events: &Arc<Watch>, learns_points:
     };
     if learns_points {
         // Also while nobody waits: what is rare shows only beside all others.
-        return disk
-            .ask_before_fsync_of(move |file| events.saw_sync(&node, file).map(&hold).is_some());
+        return disk.ask_before_acts(move |act, file| {
+            events.saw_act(&node, act, file).map(&hold).is_some()
+        });
     }
     disk.ask_before_fsync(move || {
         events.is_awaited() && events.saw(&node, Seen::Syncs).map(&hold).is_some()

@@ -12,9 +12,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_nemeses::Asks;
 use squall_nemeses::receipt::Triggered;
 use squall_nemeses::switch::Released;
+use squall_nemeses::{Asks, Capability, Fault};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::gate::{Kept, Watch};
@@ -132,6 +132,15 @@ impl Triggers {
             point.unwrap_or_else(|| when.to_string())
         };
         event.map(|event| Event { what: what(&event), ..event }).ok_or("did not come")
+    }
+
+    /// Says that a fault is about to be injected: it may begin a phase for crashes that wait.
+    pub(in crate::run::faults) fn announce(&self, fault: &Fault) {
+        let changes_members =
+            |need: &Capability| matches!(need, Capability::Membership | Capability::Grow);
+        if fault.info().needs.iter().any(changes_members) {
+            self.watch.note_change_of_members();
+        }
     }
 
     /// Keeps known who leads, of programs that do not tell by themselves.

@@ -1,0 +1,71 @@
+//! A change of the members that only a leader hears of which is cut off.
+//!
+//! A correct store never decides it there. It takes the change back when the node returns, or carries it
+//! out with a majority. A store that counts the new members too early, or keeps a change that was taken
+//! back, ends up as two clusters. The second mistake shows only when that node leads again.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anyhow::Result;
+use squall_nemeses::Change;
+use tokio::task::JoinSet;
+
+use super::Membership;
+use super::requests::{INJECT_BOUND, SystemRequest};
+use crate::systems::{Asked, Joining, Member};
+
+/// A request that was sent to a leader behind its cut.
+pub(in crate::run::faults) struct Secession {
+    leader: String,
+    /// Whom it is to remove.
+    others: BTreeSet<String>,
+    /// The request, which ends with this value.
+    request: JoinSet<Asked>,
+}
+
+impl Membership {
+    /// Asks `leader` once to remove the other members, without waiting: it steps down soon.
+    pub(in crate::run::faults) fn secede(self: &Arc<Self>, leader: &str) -> Secession {
+        let joining = self.cluster.system().joining();
+        let n_at_once = if joining == Joining::Announced { 1 } else { usize::MAX };
+        let others = self.cluster.members().iter().filter(|member| member.id != leader);
+        let others: Vec<Member> = others.take(n_at_once).cloned().collect();
+        // The request may be carried out at any later time, so the end of the storm looks again.
+        others.iter().for_each(|other| self.cluster.record(&other.id, |node| node.touch()));
+        let names = others.iter().map(|other| other.id.clone()).collect();
+        let (membership, asked) = (Arc::clone(self), self.cluster.member(leader).clone());
+        let mut request = JoinSet::new();
+        request.spawn(async move {
+            match (joining, others.as_slice()) {
+                (Joining::Announced, [other]) => membership.remove(&asked, &other.id).await,
+                _ => membership.cluster.system().change_members(&asked, &[], &others).await,
+            }
+        });
+        Secession { leader: leader.to_owned(), others: names, request }
+    }
+
+    /// After the cut: brings back whom the request has removed after all, and hands the leadership to
+    /// the node that was asked. Says what came of both.
+    ///
+    /// # Errors
+    /// If a process cannot be started or stopped.
+    pub(in crate::run::faults) async fn reunite(&self, secession: Secession) -> Result<String> {
+        let Secession { leader, mut others, mut request } = secession;
+        let answer = match request.join_next().await.transpose()? {
+            Some(Asked::Done) => "did it".to_owned(),
+            Some(Asked::NotYet(why) | Asked::Refused(why)) => format!("refused: {why}"),
+            Some(Asked::Unknown(why)) => format!("did not say: {why}"),
+            None => "was not asked".to_owned(),
+        };
+        let removed = self.world.lock().await.desired().removed;
+        others.retain(|other| !removed.contains(other));
+        self.restore(&Change { add: others, ..Change::default() }).await?;
+        if !self.can_transfer {
+            return Ok(format!("{leader} {answer}"));
+        }
+        let led = self.ask_until(&SystemRequest::Lead(leader.clone()), INJECT_BOUND).await;
+        let leads = if led.ok { "leads again" } else { "does not lead again" };
+        Ok(format!("{leader} {answer}; it {leads}"))
+    }
+}

@@ -1,0 +1,77 @@
+//! Crashes at the writes, syncs and renames of a program that knows nothing of Squall.
+
+use std::fs;
+
+use crate::common::{Said, disks_or_skip, exit_code, have, skip};
+
+/// One node that saves all its data with each write: `in-place`, or `safely` by a rename.
+const STORE: &str = r#"
+import http.server, json, os, sys, threading
+
+lock, name = threading.Lock(), "data" if sys.argv[2] == "in-place" else "next"
+data = json.loads(os.path.exists("data") and open("data").read() or "{}")
+
+class Store(http.server.BaseHTTPRequestHandler):
+    protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
+    log_message = lambda *_: None
+
+    def reply(self, text):
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(text)))
+        self.end_headers()
+        self.wfile.write(text)
+
+    def do_GET(self):
+        with lock:
+            self.reply(json.dumps(data.get(self.path)).encode())
+
+    def do_PUT(self):
+        value = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        with lock:
+            data[self.path] = value
+            with open(name, "wb", buffering=0) as file:
+                file.write(json.dumps(data).encode())
+                os.fsync(file.fileno())
+            if name != "data":
+                os.rename(name, "data")
+            os.fsync(folder)
+        self.reply(b"")
+
+folder = os.open(".", os.O_RDONLY)
+os.fsync(folder)
+http.server.ThreadingHTTPServer((sys.argv[1], 8080), Store).serve_forever()
+"#;
+
+fn run(how: &str, disclaims: &str) -> Option<Said> {
+    let squall = disks_or_skip()?;
+    if !have("python3") {
+        skip("python3 is missing");
+        return None;
+    }
+    let file = squall.folder().join("squall.toml");
+    let text = format!(
+        "port = 8080\nrun = \"python3 $FILES/store.py $IP {how}\"\ndisclaims = [{disclaims}]\n\n\
+         [http]\nread = \"GET /$KEY\"\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n"
+    );
+    fs::write(&file, text).expect("a cluster file");
+    fs::write(squall.folder().join("store.py"), STORE).expect("a store");
+    let options = "--faults crash-points --nodes 1 --rate 200 --clients 4 --time 20s --seed 3";
+    let file = file.display().to_string();
+    let words: Vec<&str> = ["run", &file].into_iter().chain(options.split(' ')).collect();
+    Some(squall.run(&words))
+}
+
+/// The file is empty between its `open` and its `write`. No crash at a sync shows that.
+#[test]
+fn a_kill_before_a_write_finds_a_file_that_is_rewritten_in_place() {
+    let Some(run) = run("in-place", r#""power""#) else { return };
+    assert_eq!(exit_code(&run), 1, "{}", run.text());
+    assert!(run.stdout.contains("write of data"), "{}", run.text());
+}
+
+#[test]
+fn a_store_that_renames_survives_crashes_at_all_its_points() {
+    let Some(run) = run("safely", "") else { return };
+    assert!(matches!(exit_code(&run), 0 | 3), "{}", run.text());
+    assert!(run.stdout.contains("rename to data"), "{}", run.text());
+}
