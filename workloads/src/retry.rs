@@ -36,9 +36,12 @@ impl Retry {
     }
 }
 
-/// Attempts at one operation, the first included. With a deadline of 1 s each they outlast an
-/// election and most faults.
+/// Attempts at one operation, the first included.
 const ATTEMPTS_MAX: u32 = 5;
+
+/// The same once an attempt under an idempotency key may have happened. Nodes refuse at once while they
+/// elect a leader, and only an attempt at that leader shows whether it knows the key.
+const ATTEMPTS_IN_DOUBT_MAX: u32 = 30;
 
 /// Bound of the first pause before asking again, in ns; doubles with every attempt.
 const PAUSE_NS_FIRST: u64 = 10_000_000;
@@ -93,11 +96,9 @@ impl Attempts {
                 false
             }
         };
-        if is_final
-            || self.retry.is_none()
-            || self.made == ATTEMPTS_MAX
-            || elapsed_ns >= self.patience_ns
-        {
+        let is_in_doubt = self.retry == Retry::Idempotent && self.unknown.is_some();
+        let most = if is_in_doubt { ATTEMPTS_IN_DOUBT_MAX } else { ATTEMPTS_MAX };
+        if is_final || self.retry.is_none() || self.made >= most || elapsed_ns >= self.patience_ns {
             return Next::End(self.settled(outcome));
         }
         let bound_ns = PAUSE_NS_FIRST << (self.made - 1).min(16);
@@ -166,6 +167,14 @@ mod tests {
         let mut one_unknown = most;
         one_unknown[0] = unknown();
         assert_eq!(end(Retry::Blind, &one_unknown), (unknown(), one_unknown.len()));
+    }
+
+    #[test]
+    fn an_operation_in_doubt_outlasts_the_refusals_of_an_election() {
+        let mut outcomes = vec![unknown()];
+        outcomes.extend(vec![failed(); 12]);
+        outcomes.push(Outcome::Ok(Seen::Nothing));
+        assert_eq!(end(Retry::Idempotent, &outcomes), (Outcome::Ok(Seen::Nothing), 14));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use squall_checker::verdict::Verdict;
 
 use crate::results::LATEST;
+use crate::statistics::wilson;
 
 /// Runs that are named one by one.
 const NAMED_MAX: usize = 10;
@@ -34,10 +35,30 @@ impl Runs {
         Verdict::merge(self.counts.keys().copied())
     }
 
+    fn count(&self, verdict: Verdict) -> u32 {
+        self.counts.get(&verdict).map_or(0, |count| u32::try_from(*count).unwrap_or(u32::MAX))
+    }
+
+    /// How often a violation came in the runs that proved something.
+    pub(super) fn rate(&self) -> String {
+        let hits = self.count(Verdict::Invalid);
+        let decided = hits + self.count(Verdict::Valid);
+        let (from, to) = wilson(hits, decided);
+        format!(
+            "violations in {hits} of {decided} runs that proved something: {:.0} to {:.0} % with 95 % certainty\n",
+            from * 100.0,
+            to * 100.0
+        )
+    }
+
     /// One line for the verdict, one for the counts, and one for each run that needs a look.
     pub(super) fn summary(&self) -> String {
         let total: usize = self.counts.values().sum();
-        let mut text = format!("{total} runs, no violation: {}\n", self.worst());
+        let found = match self.count(Verdict::Invalid) {
+            0 => "no violation".to_owned(),
+            count => format!("{count} with a violation"),
+        };
+        let mut text = format!("{total} runs, {found}: {}\n", self.worst());
         if self.others.is_empty() {
             return text;
         }
@@ -60,6 +81,16 @@ impl Runs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_rate_counts_the_runs_that_proved_something() {
+        let (mut runs, out) = (Runs::default(), tempfile::tempdir().unwrap());
+        for verdict in [Verdict::Invalid; 9].into_iter().chain([Verdict::Valid, Verdict::Vacuous]) {
+            runs.take(verdict, 1, out.path());
+        }
+        assert!(runs.summary().starts_with("11 runs, 9 with a violation: invalid\n"));
+        assert!(runs.rate().contains("9 of 10 runs that proved something: 60 to 98 %"));
+    }
 
     #[test]
     fn runs_that_were_not_valid_are_named() {

@@ -68,6 +68,10 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "NUM", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     runs: u32,
 
+    /// Goes on after a violation, and prints how often one came, with the range of that rate
+    #[arg(long, requires = "runs")]
+    keep_going: bool,
+
     /// Tests a cluster that runs already, which the cluster file names by `nodes`
     #[arg(long, conflicts_with_all = ["stop_on_violation", "program"])]
     live: bool,
@@ -391,8 +395,8 @@ fn finish_examination(doctor: Option<Child>) {
     }
 }
 
-/// Many runs, each a process of its own; ends at the first violation. The verdicts merge as rules
-/// do.
+/// Many runs, each a process of its own; ends at the first violation, unless it is to keep going.
+/// The verdicts merge as rules do.
 fn repeat(args: &RunArgs, first_seed: u64) -> Result<u8> {
     let mut runs = Runs::default();
     let mut pool = Pool::new()?;
@@ -419,6 +423,7 @@ fn repeat(args: &RunArgs, first_seed: u64) -> Result<u8> {
             Some(exit::UNKNOWN) => Verdict::Unknown,
             Some(exit::VACUOUS) => Verdict::Vacuous,
             Some(exit::HARNESS_ERROR) | None => Verdict::HarnessError,
+            Some(exit::INVALID) if args.keep_going => Verdict::Invalid,
             // A violation, an interruption, a usage error: the next run would not change it.
             Some(code) => {
                 let left = args.runs - number - 1;
@@ -431,6 +436,9 @@ fn repeat(args: &RunArgs, first_seed: u64) -> Result<u8> {
         runs.take(verdict, plan.seed, &args.out);
     }
     stdout::print(&runs.summary());
+    if args.keep_going {
+        stdout::print(&runs.rate());
+    }
     Ok(exit::of_verdict(runs.worst(), false))
 }
 

@@ -84,10 +84,12 @@ fn clients_see_two_clusters_after_a_leader_was_to_secede() {
     for bug in ["R31", "R32"] {
         let shows = |seed: u32| {
             let words = format!(
-                "run raft --bug {bug} --seed {seed} --time 8s --faults secede --fault-every 2s --fault-for 600ms --json"
+                "run raft --bug {bug} --seed {seed} --time 8s --faults secede --fault-every 2s --fault-for 600ms"
             );
             let run = squall.run(&words.split(' ').collect::<Vec<_>>());
-            let verdict: Value = serde_json::from_str(&run.stdout).expect("the verdict is JSON");
+            let text = fs::read_to_string(squall.latest().join("verdict.json"));
+            let text = text.unwrap_or_else(|error| panic!("{error}: {}", run.text()));
+            let verdict: Value = serde_json::from_str(&text).expect("the verdict is JSON");
             let findings = verdict["findings"].as_array().expect("findings");
             findings.iter().any(|it| it["rule"] == "linearizability" && it["verdict"] == "invalid")
         };

@@ -27,9 +27,9 @@ struct Pinged {
 }
 
 impl Pinged {
-    /// Every answer came, once and in order.
+    /// Every answer came, once and in order. Ping waits only two round trips for the last one.
     fn is_whole(&self) -> bool {
-        (self.received, self.duplicates) == (self.sent, 0) && self.order.is_sorted()
+        self.lost() <= 1 && self.duplicates == 0 && self.order.iter().copied().eq(1..=self.received)
     }
 
     fn fastest_ms(&self) -> f64 {
@@ -205,7 +205,11 @@ fn a_black_hole_swallows_large_pings_in_silence() {
         (&["-s", "2000"], false),
     ] {
         check(NAME, &quality, FEW, options, |pinged| {
-            assert_eq!(pinged.received, if passes { FEW } else { 0 }, "{}", pinged.text);
+            assert!(
+                if passes { pinged.is_whole() } else { pinged.received == 0 },
+                "{}",
+                pinged.text
+            );
             assert!(
                 !pinged.text.contains("needed") && !pinged.text.contains("too long"),
                 "{}",

@@ -138,7 +138,7 @@ impl Source<'_> {
                 return None;
             }
             let is_possible = match self.simulated {
-                true => crate::sim::check(&plan).is_ok(),
+                true => crate::sim::check(&plan).is_ok() && has_simulated_faults(&plan),
                 false => is_possible_here(&plan),
             };
             is_possible.then_some(words)
@@ -173,7 +173,11 @@ impl Source<'_> {
         let words: Vec<String> =
             asked.into_iter().take(2).chain(self.with.iter().cloned()).collect();
         let why = of_words(&words).err().map_or_else(
-            || "they do not go with what is drawn".to_owned(),
+            || match self.simulated {
+                true => "the simulator cannot play them, or they do not go with what is drawn"
+                    .to_owned(),
+                false => "they do not go with what is drawn".to_owned(),
+            },
             |error| format!("{error:#}"),
         );
         let said = match self.with.join(" ") {
@@ -225,6 +229,14 @@ fn is_possible_here(plan: &Plan) -> bool {
         |kind: &&str| fault_info(kind).is_ok_and(|info| info.mechanism == Mechanism::Disks);
     let kinds = plan.kinds();
     kinds.is_empty() || *HAS_DISKS || !kinds.iter().all(is_of_disks)
+}
+
+/// Whether the simulator plays any of the faults of a plan, if it has some. Between crash points it would
+/// only change the members.
+fn has_simulated_faults(plan: &Plan) -> bool {
+    let (kinds, refused) = (plan.kinds(), crate::sim::refusals(plan));
+    let is_played = |kind: &&str| !refused.contains_key(*kind);
+    kinds.is_empty() || (kinds.iter().any(is_played) && !plan.has_crash_points())
 }
 
 /// The storms that are drawn, and how often.
@@ -288,6 +300,16 @@ mod tests {
             let plan = of_words(&words).expect("it was tried");
             let refused = crate::sim::refusals(&plan);
             assert!(plan.kinds().iter().any(|kind| !refused.contains_key(*kind)), "{words:?}");
+        }
+    }
+
+    #[test]
+    fn the_simulator_gets_no_run_whose_faults_it_would_leave_out() {
+        let raft = ["raft".to_owned()];
+        for (faults, is_drawn) in [("crash-points", false), ("power", false), ("none", true)] {
+            let with = [format!("--faults={faults}")];
+            let source = Source { simulated: true, ..source(7, &raft, &with) };
+            assert_eq!(source.words(0).is_ok(), is_drawn, "{faults}");
         }
     }
 

@@ -167,7 +167,10 @@ impl Zoo<'_> {
 
     fn enter(&mut self, run: &Done<Turn>, outcome: &Outcome) {
         let card = &mut self.cards[run.what.subject];
+        let was_shown = card.standing().shown;
         let first = card.enter(run.what.faults, outcome, run.took.as_secs_f64());
+        // Also the first that clients show, after others that traces alone did.
+        let first = first || (!was_shown && card.standing().shown);
         let reported = !outcome.rules.is_empty();
         let after_s = self.started.elapsed().as_secs();
         if first || (card.control && reported) || outcome.verdict.is_none() {
