@@ -238,8 +238,9 @@ mod tests {
     fn a_healed_fault_says_beside_its_probe_what_happened_meanwhile() {
         let returned =
             Seen::Returned { ok: true, node: "n1".into(), launched: true, incarnation: None };
-        let healed =
-            |probe: Probe, beats: Option<Pulses>| json!(Healed { probe, beats, packet: None });
+        let healed = |probe: Probe, beats: Option<Pulses>| {
+            json!(Healed { probe, beats, packet: None, request: None })
+        };
         assert_eq!(
             healed(Probe::One(returned), Some(Pulses { came: 3, bit: 2 })),
             json!({"ok": true, "node": "n1", "launched": true, "incarnation": null, "beats": {"came": 3, "bit": 2}})
