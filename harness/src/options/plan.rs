@@ -122,9 +122,10 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().keys_at_once, help_heading = "Clients")]
     keys_at_once: u32,
 
-    /// Operations on a key before its clients move to a new one
-    #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().ops_per_key, help_heading = "Clients")]
-    ops_per_key: u32,
+    /// Operations on a key before its clients move to a new one [default: 200; 30 with
+    /// `--faults crash-points`]
+    #[arg(long, value_name = "NUM", help_heading = "Clients")]
+    ops_per_key: Option<u32>,
 
     /// Number of keys per group of clients that stay for the whole storm. Damage that a fault does
     /// shows on them, even seconds later

@@ -36,6 +36,7 @@ const NOT_COUNTED: &[&str] = &[
     "ports",
     "power",
     "rot",
+    "secede",
     "slow",
     "torn",
 ];
@@ -230,6 +231,7 @@ mod tests {
         2 grows
         2 replaces
         2 certificates
+        2 secede
         ");
         assert_eq!([of_kind(1, "kill"), of_kind(1, "read-only")], ["1 kill", "1 read-only"]);
     }

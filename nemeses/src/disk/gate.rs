@@ -61,6 +61,8 @@ struct State {
     asker: Option<Asker>,
     wants: Wants,
     held: Vec<(Act, Job)>,
+    /// Whether the kernel may keep the top folder locked for one of them.
+    locks_folder: bool,
     /// All syncs there have been.
     seen: u64,
 }
@@ -84,6 +86,11 @@ impl Gate {
     /// What the asker is asked about.
     pub(super) fn wants(&self) -> Wants {
         self.state().wants
+    }
+
+    /// Whether something is held for which the kernel may keep the top folder locked.
+    pub(super) fn locks_folder(&self) -> bool {
+        self.state().locks_folder
     }
 
     /// Whether a sync is held, waiting up to `bound` for one.
@@ -113,7 +120,7 @@ impl Gate {
 
     fn take(&self) -> Vec<(Act, Job)> {
         let mut state = self.state();
-        state.to_pass = None;
+        (state.to_pass, state.locks_folder) = (None, false);
         std::mem::take(&mut state.held)
     }
 
@@ -127,6 +134,8 @@ impl Gate {
         let mut state = self.state();
         state.seen += u64::from(act == Act::Sync);
         if state.holds_next(act, file) {
+            state.locks_folder |=
+                matches!(act, Act::Rename | Act::Remove) || file == Path::new(".");
             state.held.push((act, job));
             self.arrived.notify_all();
         } else {

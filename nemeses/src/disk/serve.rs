@@ -15,6 +15,7 @@ use super::asked::Requests;
 use super::core::{Astray, Core, Flip, Lost, errno};
 use super::forget::Forgets;
 use super::gate::{Act, Gate, Job, Later, Wants};
+use super::names::ROOT;
 use super::probe::FILE as PROBE;
 use super::rules::{Cut, Rules};
 use super::store::Store;
@@ -248,6 +249,12 @@ impl Disk {
         self.0.gate.wait_held(bound)
     }
 
+    /// Whether a change of a name, or an fsync of the top folder, is held. The kernel keeps the folder
+    /// locked meanwhile, so a probe would wait for the release.
+    pub fn holds_folder(&self) -> bool {
+        self.0.gate.locks_folder()
+    }
+
     /// Lets held fsyncs do their work, and says how many they were.
     pub fn release(&self) -> usize {
         self.0.gate.release()
@@ -420,9 +427,9 @@ impl Shared {
         self.schedule(self.trouble().as_ref(), 0, of_node, Box::new(pass));
     }
 
-    /// The path of a file or a folder, if somebody asks.
+    /// The path of a file or a folder, if somebody asks; that of the top folder always.
     pub(super) fn asked_name(&self, ino: Option<u64>) -> PathBuf {
-        let ino = ino.filter(|_| self.gate.wants() != Wants::Syncs);
+        let ino = ino.filter(|ino| *ino == ROOT || self.gate.wants() != Wants::Syncs);
         ino.and_then(|ino| self.core().path_of(ino)).unwrap_or_default()
     }
 

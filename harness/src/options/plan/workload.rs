@@ -5,9 +5,15 @@ use squall_workloads::{Kind, Options};
 
 use super::PlanArgs;
 use crate::exit::usage;
+use crate::plan::schedule::Aim;
+use crate::plan::schedule::profiles::Profile;
 use crate::plan::{MIXED, Mixed, WorkloadPlan, feeds};
 use crate::report::stdout;
 use crate::systems::SystemPlan;
+
+/// So few that clients leave a key while its node is down. Else the first write after the crash would
+/// cover what the crash has lost.
+const OPS_PER_KEY_AT_CRASHES: u32 = 30;
 
 impl PlanArgs {
     /// What clients do, and how many feeds are open beside them.
@@ -19,6 +25,11 @@ impl PlanArgs {
         let options = self.load(system, seed);
         let name = self.workload.as_deref().unwrap_or_else(|| usual(system, &options));
         let (name, feeds) = feeds::of_workload(name, self.feeds, system, self.workload.is_none());
+        let is_crashed = Profile::named(self.faults()).is_some_and(|it| it.aim == Aim::CrashPoint);
+        let options = match self.ops_per_key {
+            None if is_crashed => Options { ops_per_key: OPS_PER_KEY_AT_CRASHES, ..options },
+            _ => options,
+        };
         if name == MIXED {
             if system.settings().is_elsewhere() {
                 return Err(usage(
@@ -50,7 +61,7 @@ impl PlanArgs {
             clients: self.clients,
             clients_per_key: self.clients_per_key.min(self.clients),
             keys_at_once: self.keys_at_once,
-            ops_per_key: self.ops_per_key,
+            ops_per_key: self.ops_per_key.unwrap_or(Options::default().ops_per_key),
             rate,
             reads_percent: self.reads,
             cas_percent: self.cas,

@@ -407,3 +407,21 @@ fn all_down_takes_the_power_of_every_node_each_time() {
     let is_of_all = |it: &Injection| it.fault == Fault::Power(Power { hits: Hits::All });
     assert!(schedule.len() > 2 && schedule.iter().all(is_of_all), "{schedule:?}");
 }
+
+#[test]
+fn crash_points_come_in_pairs_and_with_young_keys() {
+    let of = |words: &str| {
+        let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
+        crate::options::plan::of_words(&words).expect("a valid plan")
+    };
+    let raft = of("raft --faults crash-points --time 30s --seed 1");
+    let crashes: Vec<u64> =
+        raft.schedule.iter().filter(|it| it.when.is_some()).map(|it| it.at_ms).collect();
+    assert!(crashes.len() > 8 && crashes.chunks(2).all(|pair| pair[0] == pair[1]), "{crashes:?}");
+    assert!(raft.kinds().contains(&"membership") && raft.workload.parts().len() > 1);
+    let etcd = of("etcd --faults crash-points --time 30s --seed 1");
+    assert!(!etcd.kinds().contains(&"membership"));
+    assert_eq!(etcd.workload.options().ops_per_key, 30);
+    let told = of("etcd --faults crash-points --ops-per-key 200 --seed 1");
+    assert_eq!(told.workload.options().ops_per_key, 200);
+}

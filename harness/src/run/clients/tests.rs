@@ -338,8 +338,10 @@ fn an_increment_is_one_operation_however_often_it_is_sent() {
 #[test]
 fn an_operation_that_may_have_happened_never_ends_as_failed() {
     let script = [Act::Lose, Act::Refuse, Act::BeUnreachable, Act::Refuse, Act::Refuse];
-    for retry in [Retry::Blind, Retry::Idempotent] {
-        let (lines, _, report) = run_with_retries(retry, increment, &script);
+    // With a key it is tried more often.
+    let long: Vec<Act> = (0..30).map(|n| if n == 0 { Act::Lose } else { Act::Refuse }).collect();
+    for (retry, script) in [(Retry::Blind, &script[..]), (Retry::Idempotent, &long)] {
+        let (lines, _, report) = run_with_retries(retry, increment, script);
         assert_eq!(lines[..2], ["2 invoke", "2 info connection"]);
         assert_eq!((report.unknown, report.written.len()), (1, 1));
     }

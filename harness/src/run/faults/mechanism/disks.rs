@@ -24,7 +24,7 @@ const FSYNC_BOUND: Duration = Duration::from_millis(50);
 type Changed<'a> = Vec<(&'a String, &'a Trouble)>;
 
 /// Disks whose power is about to be cut, with what the probes left on those that are mounted.
-pub(super) type PowerCuts = LiteMap<String, (Cut, Option<Left>)>;
+pub(super) type PowerCuts = LiteMap<String, (Cut, Option<Witness>)>;
 
 /// Gives nodes disks that fail, and cuts their power.
 pub(super) struct Disks {
@@ -123,7 +123,8 @@ impl Disks {
             let disk = self.disk(&node)?;
             let lies = disk.trouble().lies();
             let report = blocking(move || match left {
-                Some(left) => Ok(Some(left.cut_power(cut, lies)?)),
+                Some(Witness::Left(left)) => Ok(Some(left.cut_power(cut, lies)?)),
+                Some(Witness::Held(node)) => Ok(Some(cut_while_held(&disk, node, cut)?)),
                 None => disk.cut_power(cut).map(|_| None).map_err(Into::into),
             });
             proofs.extend(
@@ -309,8 +310,11 @@ impl Disks {
         blocking(prove).await.map(Some)
     }
 
-    async fn leave_bytes(&self, node: &str, cut: Cut) -> Result<Option<Left>> {
+    async fn leave_bytes(&self, node: &str, cut: Cut) -> Result<Option<Witness>> {
         let disk = self.disk(node)?;
+        if disk.holds_folder() {
+            return Ok(Some(Witness::Held(node.to_owned())));
+        }
         let Some(probe) = self.probe(node, &disk).await else {
             return Ok(None);
         };
@@ -320,7 +324,7 @@ impl Disks {
                 disk.hold_fsync(1);
                 disk.wait_held(FSYNC_BOUND);
             }
-            Ok(left)
+            Ok(Witness::Left(left))
         };
         blocking(leave).await.map(Some)
     }
@@ -338,6 +342,22 @@ impl Disks {
         let disk = self.cluster.disk(node).cloned();
         disk.with_context(|| format!("{node} has no disk of ours"))
     }
+}
+
+/// What shows that the power of a node's disk went.
+pub(in crate::run::faults) enum Witness {
+    /// The bytes of a probe.
+    Left(Left),
+    /// Only the disk of this node itself: it holds something that keeps probes out of its folder.
+    Held(String),
+}
+
+fn cut_while_held(disk: &Disk, node: String, cut: Cut) -> Result<DiskReport> {
+    let began = std::time::Instant::now();
+    let lost = Some(disk.cut_power(cut)?);
+    let said = "what the node had asked of its folder was held, and never done".to_owned();
+    let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+    Ok(DiskReport { ok: true, node, said, lost, flips: Vec::new(), took_us })
 }
 
 /// The bits that are to flip now: those of a fault in force have flipped.

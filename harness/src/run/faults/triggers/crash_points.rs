@@ -28,6 +28,9 @@ const SERVES_AFTER: Duration = Duration::from_millis(2_500);
 /// How long a crash waits for a rarer point than those that come.
 const PATIENCE: Duration = Duration::from_millis(500);
 
+/// A point that was not seen for so long is not waited for.
+const COMES_WITHIN: Duration = Duration::from_millis(1_000);
+
 /// What a node is going through.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
@@ -84,7 +87,7 @@ pub(super) struct Points {
     leader: Option<String>,
     /// Since when a crash waits.
     armed: Option<Instant>,
-    /// When the last crash was, and whether its point was rare.
+    /// When the last crash was, and whether it came before the store served again.
     last_crash: Option<(Instant, bool)>,
 }
 
@@ -92,6 +95,7 @@ pub(super) struct Points {
 struct Tally {
     n_seen: u64,
     n_tried: u64,
+    seen_at: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -164,37 +168,46 @@ impl Points {
         }
         let leads = self.leader.as_deref().map(|leader| leader == name);
         let point = Point { site, leads, after, changes_names };
-        self.tallies.entry(point.clone()).or_default().n_seen += 1;
+        let tally = self.tallies.entry(point.clone()).or_default();
+        (tally.n_seen, tally.seen_at) = (tally.n_seen + 1, Some(now));
         point
     }
 
     /// Whether a crash that waits takes this point.
     pub(super) fn is_due(&self, now: Instant, point: &Point) -> bool {
         let (Some(armed), Some(own)) = (self.armed, self.tallies.get(point)) else { return false };
-        let alike = || self.tallies.iter().filter(|(other, _)| other.is_rare() == point.is_rare());
-        let least = alike().map(|(_, tally)| tally.n_tried).min().unwrap_or(0);
-        let was_rare = self.last_crash.is_some_and(|(_, was_rare)| was_rare);
-        // Unlike other events, a change of the members does not come again with the next crash.
-        let is_now_or_never = matches!(point.after, Some((Phase::Members, _)))
-            && self.last_crash.is_none_or(|(at, _)| now - at > EVENT_LASTS);
-        if point.is_rare() && own.n_tried == least && (!was_rare || is_now_or_never) {
-            return true;
+        if point.is_rare() && self.may_hurry(now, point) {
+            let rare = self.tallies.iter().filter(|(other, _)| other.is_rare());
+            if rare.map(|(_, tally)| tally.n_tried).min() == Some(own.n_tried) {
+                return true;
+            }
         }
         let serves = self.last_crash.map_or(armed, |(at, _)| armed.max(at + SERVES_AFTER));
         let Some(waited) = now.checked_duration_since(serves) else { return false };
-        if own.n_tried > least || point.is_rare() {
-            // What was tried less may never come again, and some stores have rare points only.
-            return waited > 2 * PATIENCE;
+        // Only what still comes is waited for. A store that renames with each write has no usual points.
+        let comes = |tally: &Tally| tally.seen_at.is_some_and(|at| now - at < COMES_WITHIN);
+        let coming = || self.tallies.iter().filter(|(_, tally)| comes(tally));
+        let first = coming().map(|(it, tally)| (it.is_rare(), tally.n_tried, tally.n_seen)).min();
+        let Some((is_rare, n_tried, n_seen)) = first else { return true };
+        match (point.is_rare(), own.n_tried) == (is_rare, n_tried) {
+            true => own.n_seen <= n_seen || waited > PATIENCE,
+            false => waited > 2 * PATIENCE,
         }
-        let untried = alike().map(|(_, tally)| tally).filter(|tally| tally.n_tried == least);
-        own.n_seen <= untried.map(|tally| tally.n_seen).min().unwrap_or(0) || waited > PATIENCE
+    }
+
+    /// Whether a crash may come before the store serves again: not twice in a row. But unlike other events,
+    /// a change of the members does not come again with the next crash.
+    fn may_hurry(&self, now: Instant, point: &Point) -> bool {
+        let Some((at, was_hurried)) = self.last_crash else { return true };
+        !was_hurried || (matches!(point.after, Some((Phase::Members, _))) && now - at > EVENT_LASTS)
     }
 
     /// A crash took this point of a node.
     pub(super) fn crash_at(&mut self, now: Instant, node: &str, point: &Point) {
         self.tallies.entry(point.clone()).or_default().n_tried += 1;
         self.nodes.entry(node.to_owned()).or_default().is_crashed = true;
-        self.last_crash = Some((now, point.is_rare()));
+        let is_hurried = self.last_crash.is_some_and(|(at, _)| now - at < SERVES_AFTER);
+        self.last_crash = Some((now, is_hurried));
     }
 }
 
@@ -294,9 +307,34 @@ mod tests {
         assert!(scene.is_due(2_030, &seldom) && !scene.is_due(2_030, &often));
         assert!(scene.is_due(2_600, &often), "the other one does not come again");
         scene.0.crash_at(scene.at(2_600), "n1", &often);
+        for ms in (3_000..5_200).step_by(200) {
+            scene.see(ms, Act::Sync, "wal/1");
+            scene.see(ms, Act::Sync, "db");
+        }
         assert!(!scene.is_due(5_000, &seldom), "the store does not serve yet");
         assert!(scene.is_due(5_200, &seldom) && !scene.is_due(5_700, &often), "one was not tried");
         assert!(scene.is_due(6_200, &often), "it never comes");
+    }
+
+    #[test]
+    fn a_store_that_renames_with_each_write_is_crashed_at_each_of_its_points() {
+        let mut scene = Scene(Points::default(), Instant::now());
+        let acts =
+            [(Act::Write, "next"), (Act::Sync, "next"), (Act::Rename, "data"), (Act::Sync, ".")];
+        scene.0.arm(scene.at(0));
+        let (mut crashed, mut back_ms) = (std::collections::BTreeSet::new(), 0);
+        for (ms, (act, file)) in (0..20_000).step_by(5).zip(acts.into_iter().cycle()) {
+            if ms < back_ms {
+                continue;
+            }
+            let point = scene.see(ms, act, file);
+            if ms > 1_000 && scene.is_due(ms, &point) {
+                scene.0.crash_at(scene.at(ms), "n1", &point);
+                crashed.insert(point.site);
+                back_ms = ms + 600;
+            }
+        }
+        assert_eq!(crashed.len(), acts.len(), "{crashed:?}");
     }
 
     #[test]

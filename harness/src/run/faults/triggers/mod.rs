@@ -27,6 +27,9 @@ use crate::run::cluster::Cluster;
 const COUNT_LOOK: Duration = Duration::from_millis(1);
 /// Between two questions who leads: short against an election, long against an answer.
 const LEADER_LOOK: Duration = Duration::from_millis(20);
+/// How long a node stays at a crash point, as on a slow disk. Its other threads may acknowledge meanwhile
+/// what is not durable.
+const LINGER: Duration = Duration::from_millis(40);
 
 /// The event came.
 pub(in crate::run::faults) struct Event {
@@ -127,6 +130,9 @@ impl Triggers {
             _ if traces => self.be_told(when, deadline).await,
             _ => self.look_for_leader(when, deadline).await,
         };
+        if event.is_some() && *when == (When::CrashPoint {}) {
+            sleep(LINGER).await;
+        }
         let what = |event: &Event| {
             let point = event.kept.as_ref().and_then(|kept| kept.point.clone());
             point.unwrap_or_else(|| when.to_string())
