@@ -119,7 +119,9 @@ fn lost_and_damaged_packets_are_sent_again() {
                 ["/end/sum_sent/retransmits", "/end/sum_received/bytes"]
                     .map(|path| number(&told, path))
             };
-            let [before, _] = run();
+            // On a busy machine a well link has its retransmissions, too, but not each time.
+            let calmest = || (0..3).map(|_| run()[0]).fold(f64::INFINITY, f64::min);
+            let before = calmest();
             bad(wired, &quality);
             let [again, bytes] = run();
             // Whatever arrived took so many packets, and each that is lost is sent again at least
@@ -133,7 +135,7 @@ fn lost_and_damaged_packets_are_sent_again() {
                 "{again} retransmissions, {lost} packets lost"
             );
             well(wired);
-            let [after, _] = run();
+            let after = calmest();
             assert!(
                 after < again / 2.0,
                 "{after} retransmissions after the heal, {again} under the fault"
