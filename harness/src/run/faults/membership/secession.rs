@@ -45,8 +45,8 @@ impl Membership {
         Secession { leader: leader.to_owned(), others: names, request }
     }
 
-    /// After the cut: brings back whom the request has removed after all, and hands the leadership to
-    /// the node that was asked. Says what came of both.
+    /// Adds members again that the request has removed, and makes the asked node the leader again.
+    /// Returns that node's answer, and whether it leads.
     ///
     /// # Errors
     /// If a process cannot be started or stopped.

@@ -213,8 +213,8 @@ impl Watch {
         waiting.keep(node, &state.leaders, None)
     }
 
-    /// A disk tells what a node is about to do to a file; whoever waited for it gets the node to keep, as
-    /// [`Watch::saw`] says.
+    /// A node is about to write, sync, rename or remove a file. If a fault waits for that, the node is
+    /// held, as [`Watch::saw`] says.
     pub(crate) fn saw_act(
         &self,
         node: &str,
