@@ -7,6 +7,9 @@
 //! Points after an event are rare and over in a moment, so a crash that waits takes an untried one at
 //! once. Every other crash leaves the store time to serve again, and takes the usual point that was
 //! tried least often: only a store that serves has something to lose.
+//!
+//! One call has many rare points, and a short run has few crashes. So a call that was hit already waits
+//! until the other calls of the store's usual work were hit, too.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,6 +33,9 @@ const PATIENCE: Duration = Duration::from_millis(500);
 
 /// A point that was not seen for so long is not waited for.
 const COMES_WITHIN: Duration = Duration::from_millis(1_000);
+
+/// A call that was seen so often belongs to the store's usual work.
+const USUAL_FROM: u64 = 20;
 
 /// What a node is going through.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,6 +88,8 @@ impl fmt::Display for Point {
 #[derive(Debug, Default)]
 pub(super) struct Points {
     tallies: BTreeMap<Point, Tally>,
+    /// The same by site alone.
+    sites: BTreeMap<String, Tally>,
     nodes: BTreeMap<String, Node>,
     /// Who led last. Not everybody is asked all the time, so it leads until somebody else does.
     leader: Option<String>,
@@ -89,6 +97,10 @@ pub(super) struct Points {
     armed: Option<Instant>,
     /// When the last crash was, and whether it came before the store served again.
     last_crash: Option<(Instant, bool)>,
+    /// When a crashed node last came back.
+    returned: Option<Instant>,
+    /// When a node last did something that is not a part of its return.
+    served: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -96,6 +108,12 @@ struct Tally {
     n_seen: u64,
     n_tried: u64,
     seen_at: Option<Instant>,
+}
+
+impl Tally {
+    fn see(&mut self, now: Instant) {
+        (self.n_seen, self.seen_at) = (self.n_seen + 1, Some(now));
+    }
 }
 
 #[derive(Debug, Default)]
@@ -149,6 +167,7 @@ impl Points {
         let node = self.nodes.entry(name.to_owned()).or_default();
         if std::mem::take(&mut node.is_crashed) {
             node.begin(now, Phase::Return);
+            self.returned = Some(now);
         }
         let (verb, changes_names) = match act {
             Act::Rename => ("rename to", true),
@@ -163,26 +182,32 @@ impl Points {
             (*count <= COUNTED).then_some((phase, *count))
         });
         // A node that returns tidies up, which is a part of its return.
-        if changes_names && node.phase(now) != Some(Phase::Return) {
-            node.begin(now, Phase::Compaction);
+        if node.phase(now) != Some(Phase::Return) {
+            self.served = Some(now);
+            if changes_names {
+                node.begin(now, Phase::Compaction);
+            }
         }
         let leads = self.leader.as_deref().map(|leader| leader == name);
         let point = Point { site, leads, after, changes_names };
-        let tally = self.tallies.entry(point.clone()).or_default();
-        (tally.n_seen, tally.seen_at) = (tally.n_seen + 1, Some(now));
+        self.tallies.entry(point.clone()).or_default().see(now);
+        self.sites.entry(point.site.clone()).or_default().see(now);
         point
     }
 
     /// Whether a crash that waits takes this point.
     pub(super) fn is_due(&self, now: Instant, point: &Point) -> bool {
         let (Some(armed), Some(own)) = (self.armed, self.tallies.get(point)) else { return false };
-        if point.is_rare() && self.may_hurry(now, point) {
+        let is_in_turn = self.is_in_turn(&point.site);
+        if point.is_rare() && is_in_turn && self.may_hurry(now, point) {
             let rare = self.tallies.iter().filter(|(other, _)| other.is_rare());
             if rare.map(|(_, tally)| tally.n_tried).min() == Some(own.n_tried) {
                 return true;
             }
         }
         let serves = self.last_crash.map_or(armed, |(at, _)| armed.max(at + SERVES_AFTER));
+        // Patience is not used up while a slow node starts.
+        let serves = self.returned.map_or(serves, |at| serves.max(at));
         let Some(waited) = now.checked_duration_since(serves) else { return false };
         // Only what still comes is waited for. A store that renames with each write has no usual points.
         let comes = |tally: &Tally| tally.seen_at.is_some_and(|at| now - at < COMES_WITHIN);
@@ -190,9 +215,21 @@ impl Points {
         let first = coming().map(|(it, tally)| (it.is_rare(), tally.n_tried, tally.n_seen)).min();
         let Some((is_rare, n_tried, n_seen)) = first else { return true };
         match (point.is_rare(), own.n_tried) == (is_rare, n_tried) {
+            _ if !is_in_turn => waited > 3 * PATIENCE,
             true => own.n_seen <= n_seen || waited > PATIENCE,
             false => waited > 2 * PATIENCE,
         }
+    }
+
+    /// Whether a site was never hit, or all were that the store used when it last served.
+    fn is_in_turn(&self, site: &str) -> bool {
+        let Some(served) = self.served else { return true };
+        let is_left_out = |tally: &Tally| {
+            let is_used = tally.seen_at.is_some_and(|at| at + COMES_WITHIN > served);
+            tally.n_tried == 0 && tally.n_seen >= USUAL_FROM && is_used
+        };
+        self.sites.get(site).is_none_or(|own| own.n_tried == 0)
+            || !self.sites.values().any(is_left_out)
     }
 
     /// Whether a crash may come before the store serves again: not twice in a row. But unlike other events,
@@ -205,6 +242,7 @@ impl Points {
     /// A crash took this point of a node.
     pub(super) fn crash_at(&mut self, now: Instant, node: &str, point: &Point) {
         self.tallies.entry(point.clone()).or_default().n_tried += 1;
+        self.sites.entry(point.site.clone()).or_default().n_tried += 1;
         self.nodes.entry(node.to_owned()).or_default().is_crashed = true;
         let is_hurried = self.last_crash.is_some_and(|(at, _)| now - at < SERVES_AFTER);
         self.last_crash = Some((now, is_hurried));
@@ -244,6 +282,8 @@ fn purpose(file: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
@@ -316,25 +356,38 @@ mod tests {
         assert!(scene.is_due(6_200, &often), "it never comes");
     }
 
-    #[test]
-    fn a_store_that_renames_with_each_write_is_crashed_at_each_of_its_points() {
+    /// The sites of the first `n_crashes` of a store that renames with each write. It is down for
+    /// `down_ms` after each, and the next crash waits from `armed_ms` after the last one.
+    fn crashed_sites(n_crashes: usize, down_ms: u64, armed_ms: u64) -> BTreeSet<String> {
         let mut scene = Scene(Points::default(), Instant::now());
         let acts =
             [(Act::Write, "next"), (Act::Sync, "next"), (Act::Rename, "data"), (Act::Sync, ".")];
-        scene.0.arm(scene.at(0));
-        let (mut crashed, mut back_ms) = (std::collections::BTreeSet::new(), 0);
-        for (ms, (act, file)) in (0..20_000).step_by(5).zip(acts.into_iter().cycle()) {
-            if ms < back_ms {
-                continue;
+        let (mut crashed, mut ms, mut arm_ms, mut place) = (Vec::new(), 0, Some(2_000), 0);
+        while crashed.len() < n_crashes {
+            assert!(ms < 60_000, "a crash waits for ever after {crashed:?}");
+            if let Some(at_ms) = arm_ms.take_if(|at_ms| *at_ms <= ms) {
+                scene.0.arm(scene.at(at_ms));
             }
+            let (act, file) = acts[place % acts.len()];
             let point = scene.see(ms, act, file);
-            if ms > 1_000 && scene.is_due(ms, &point) {
+            (ms, place) = (ms + 5, place + 1);
+            if arm_ms.is_none() && scene.is_due(ms, &point) {
                 scene.0.crash_at(scene.at(ms), "n1", &point);
-                crashed.insert(point.site);
-                back_ms = ms + 600;
+                crashed.push(point.site);
+                (arm_ms, ms, place) = (Some(ms + armed_ms), ms + down_ms, 0);
             }
         }
-        assert_eq!(crashed.len(), acts.len(), "{crashed:?}");
+        crashed.into_iter().collect()
+    }
+
+    #[test]
+    fn a_store_that_renames_with_each_write_is_hit_at_each_call_first_however_slowly_it_starts() {
+        for down_ms in (600..5_000).step_by(130) {
+            for armed_ms in (0..5_000).step_by(170) {
+                let sites = crashed_sites(4, down_ms, armed_ms);
+                assert_eq!(sites.len(), 4, "down {down_ms}, armed {armed_ms}: {sites:?}");
+            }
+        }
     }
 
     #[test]
