@@ -35,3 +35,39 @@ pub(super) async fn operations(plan: &Plan, activity: &Activity, n_before: u64, 
         sleep(LOOK).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use squall_workloads::{ErrorNote, Outcome, Seen};
+
+    use super::*;
+    use crate::plan::tests::plan_of;
+
+    async fn waits(plan: &Plan, activity: &Activity, n_before: u64, planned_ms: u64) -> bool {
+        tokio::select! {
+            biased;
+            () = operations(plan, activity, n_before, planned_ms) => false,
+            () = std::future::ready(()) => true,
+        }
+    }
+
+    #[tokio::test]
+    async fn a_phase_goes_on_until_enough_of_its_own_operations_have_succeeded() {
+        let (plan, activity) = (plan_of(&["kill"]), Activity::new(1));
+        let wanted = OPERATIONS_MIN as u64 + u64::from(plan.workload.clients());
+        for _ in 0..wanted {
+            assert!(waits(&plan, &activity, 0, 2_000).await);
+            activity.complete(&Outcome::Failed(ErrorNote::new("refused", "")));
+            activity.complete(&Outcome::Ok(Seen::Nothing));
+        }
+        assert!(!waits(&plan, &activity, 0, 2_000).await);
+        assert!(waits(&plan, &activity, 1, 2_000).await, "one was of the phase before");
+    }
+
+    #[tokio::test]
+    async fn no_phase_grows_that_was_planned_too_short_or_in_a_run_without_faults() {
+        let (plan, activity) = (plan_of(&["kill"]), Activity::new(1));
+        assert!(!waits(&plan, &activity, 0, 1).await);
+        assert!(!waits(&Plan { schedule: Vec::new(), ..plan }, &activity, 0, 2_000).await);
+    }
+}

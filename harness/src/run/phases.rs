@@ -298,11 +298,11 @@ impl Run {
         let live =
             self.cluster.members().iter().filter(|member| self.cluster.is_running(&member.id));
         let asks: Vec<_> = live.map(ask).collect();
-        let mut patience = HOPELESS.min(bound);
+        let mut is_any_ready = false;
         for ask in asks {
             // Not becoming ready is a finding, which the judge weighs.
             if let Ok(Some(_)) = self.crew.unless_stopped(ask).await? {
-                patience = bound;
+                is_any_ready = true;
             }
         }
         // If the storm ended late, clients still get half of the recovery to prove that the cluster
@@ -310,12 +310,13 @@ impl Run {
         let planned = load.began + Duration::from_millis(self.crew.plan.timing.total_ms());
         let least = began + Duration::from_millis(self.crew.plan.timing.recovery_ms / 2);
         self.crew.unless_stopped(tokio::time::sleep_until(planned.max(least))).await?;
-        if patience == bound {
-            let plan = &self.crew.plan;
-            let enough = enough::operations(plan, activity, n_before, plan.timing.recovery_ms);
-            self.crew.unless_stopped(enough).await?;
+        if !is_any_ready {
+            return Ok(HOPELESS.min(bound));
         }
-        Ok(patience)
+        let plan = &self.crew.plan;
+        let enough = enough::operations(plan, activity, n_before, plan.timing.recovery_ms);
+        self.crew.unless_stopped(enough).await?;
+        Ok(bound)
     }
 
     async fn final_reads(&self, keys: &BTreeSet<Arc<str>>, bound: Duration) -> Result<(), Stop> {
