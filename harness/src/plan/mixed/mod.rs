@@ -8,11 +8,13 @@
 //! ```text
 //! draw     which workloads a store gets, and their shares
 //! open     what their clients ask, during the load and at the end
+//! lull     when most of them only read
 //! header   what a history says of them
 //! ```
 
 mod draw;
 mod header;
+mod lull;
 mod open;
 
 use std::borrow::Cow;

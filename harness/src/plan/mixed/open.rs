@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use squall_workloads::{Outcome, Requests, TransactionKind, Turn};
 
+use super::lull::{Lulled, Lulls};
 use super::{Mixed, Strand};
 use crate::client::final_reads::Share;
 use crate::plan::{OpenWorkload, Plan};
 
-/// How long a client that stays at its node leaves it alone after a refusal. A node that does not lead
-/// refuses every change.
-const REFUSED_NS: u64 = 40_000_000;
+/// How long a client that stays at its node leaves it alone after a refusal, and in a lull. A node
+/// that does not lead refuses every change.
+const REST_NS: u64 = 40_000_000;
 
 impl Mixed {
     /// What the names of each workload's objects begin with.
@@ -152,9 +153,13 @@ impl Plan {
         let part = parts.iter().find(|part| part.clients.contains(&client));
         let part = part.expect("clients are counted over all workloads");
         let own = client - part.clients.start;
+        let lulls = || Lulls::of(&self.schedule);
         let inner = match &part.posts {
             Some([reads, _]) if own.is_multiple_of(2) => self.requests(reads, own),
-            Some([_, changes]) => Box::new(Posted(self.requests(changes, own))),
+            Some([_, changes]) => Box::new(Posted(self.requests(changes, own), lulls())),
+            None if parts.iter().any(|part| part.posts.is_some()) => {
+                Box::new(Lulled::new(self.requests(&part.workload, own), lulls()))
+            }
             None => self.requests(&part.workload, own),
         };
         match &*part.prefix {
@@ -165,12 +170,13 @@ impl Plan {
 }
 
 /// A client that changes objects at one node, whether that leads or not.
-struct Posted(Box<dyn Requests>);
+struct Posted(Box<dyn Requests>, Lulls);
 
 impl Requests for Posted {
     fn next(&mut self, now_ns: u64, last: Option<&Outcome>) -> Turn {
         match last {
-            Some(Outcome::Failed(_)) => Turn::WaitUntil(now_ns + REFUSED_NS),
+            Some(Outcome::Failed(_)) => Turn::WaitUntil(now_ns + REST_NS),
+            Some(_) if self.1.contain(now_ns) => Turn::WaitUntil(now_ns + REST_NS),
             _ => self.0.next(now_ns, last),
         }
     }
