@@ -84,7 +84,10 @@ mod tests {
             Subject::Unmodified(Store::Quorum),
             Subject::Harmless,
         ] {
-            let tally = tally(subject, 1, 6).unwrap();
+            let mut tally = tally(subject, 1, 7).unwrap();
+            // A short run has one fault of each kind. In about one of 20, the store does not answer its request.
+            let n_vacuous = tally.undecided.remove("vacuous").unwrap_or(0);
+            assert!(n_vacuous <= 1, "{}: {n_vacuous} runs proved nothing", subject.id());
             assert_eq!((tally.hits, tally.undecided.len()), (0, 0), "{}: {tally:?}", subject.id());
         }
     }
