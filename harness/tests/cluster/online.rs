@@ -88,7 +88,9 @@ const SNAPSHOTS: [&str; 11] = [
 #[test]
 fn a_trace_rule_that_is_broken_stops_the_run_and_the_judge_confirms_it() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let run = squall.run(&[&SNAPSHOTS[..], &["--hold", "10m"]].concat());
+    // Registers, because the readers of sets often see this bug as soon as the traces do.
+    let more = ["--workload", "register", "--hold", "10m"];
+    let run = squall.run(&[&SNAPSHOTS[..], &more].concat());
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     assert!(
         run.stdout.contains("stopped at the first violation seen online, of trace T"),
