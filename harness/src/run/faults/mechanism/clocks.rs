@@ -17,6 +17,7 @@ use squall_nemeses::{Mechanism as Part, Proof};
 use tokio::time::Instant;
 
 use super::{Injector, Transition, Update, Work};
+use crate::patience::within;
 use crate::run::clocks::Clocks as Pages;
 use crate::run::cluster::Cluster;
 use crate::run::faults::blocking;
@@ -154,13 +155,13 @@ impl Clocks {
     /// Asks the node itself; why its answers are no proof, if they are not.
     async fn ask_node(&self, watch: &mut Watch<'_>) -> Option<String> {
         let member = self.cluster.nodes().iter().find(|member| member.id == watch.node)?;
-        let deadline = Instant::now() + OWN_BOUND;
-        while !watch.ok && !watch.is_hopeless && Instant::now() < deadline {
+        let patience = |bound| Patience::with(bound, self.cluster.target(&member.id).init_pid);
+        let limit = patience(OWN_BOUND);
+        while !watch.ok && !watch.is_hopeless && !limit.is_over() {
             let ask = || async {
+                let limit = patience(ANSWER_BOUND);
                 let not_before_ns = true_ns();
-                let told =
-                    tokio::time::timeout(ANSWER_BOUND, self.cluster.system().wall_clock(member))
-                        .await;
+                let told = within(&limit, self.cluster.system().wall_clock(member)).await;
                 let Some(told) = told.context("it does not answer in time")?? else {
                     bail!("it does not tell the time")
                 };
