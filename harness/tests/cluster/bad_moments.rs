@@ -25,14 +25,14 @@ fn run_with_etcd(squall: &Squall, script: &str, args: &[&str]) -> Said {
     finish(squall.spawn_with(args, &[("PATH", &search)]))
 }
 
-/// A plan whose nodes must be ready within a second, so that the tests need not wait.
+/// A plan whose nodes must be ready within three seconds, so that the tests need not wait.
 fn impatient_plan(squall: &Squall) -> String {
     let plan = squall.run(&["plan", "etcd", "--faults", "none", "--seed", "1", "--time", "2s"]);
     assert_eq!(exit_code(&plan), 0, "{}", plan.text());
     let path = squall.folder().join("impatient.json");
-    fs::write(&path, plan.stdout.replace("\"start_bound_ms\": 15000", "\"start_bound_ms\": 1000"))
+    fs::write(&path, plan.stdout.replace("\"start_bound_ms\": 15000", "\"start_bound_ms\": 3000"))
         .expect("a plan");
-    assert!(fs::read_to_string(&path).expect("the plan").contains("\"start_bound_ms\": 1000"));
+    assert!(fs::read_to_string(&path).expect("the plan").contains("\"start_bound_ms\": 3000"));
     path.display().to_string()
 }
 

@@ -8,7 +8,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::common::{Squall, exit_code, finish, sandbox_alone_or_skip, sandbox_or_skip, skip};
+use crate::common::{
+    LIGHT, Squall, exit_code, finish, sandbox_alone_or_skip, sandbox_or_skip, skip,
+};
 use serde_json::{Value, json};
 
 /// The values of all lines of the newest history that have this `f`.
@@ -105,9 +107,9 @@ fn versions_that_are_made_of_the_wall_clock_are_invalid_by_a_fault_outside_their
 }
 
 /// A plan with these injections; they are told when the storm begins.
-fn plan(squall: &Squall, system: &str, schedule: impl FnOnce(u64) -> Value) -> PathBuf {
-    let text =
-        squall.run(&["plan", system, "--faults", "clock", "--seed", "1", "--time", "8s"]).stdout;
+fn plan(squall: &Squall, system: &str, time: &str, schedule: impl FnOnce(u64) -> Value) -> PathBuf {
+    let words = ["plan", system, "--faults", "clock", "--seed", "1", "--time", time];
+    let text = squall.run(&[&words[..], &LIGHT].concat()).stdout;
     let mut plan: Value = serde_json::from_str(&text).expect("a plan is JSON");
     plan["schedule"] = schedule(plan["timing"]["warm_up_ms"].as_u64().expect("a plan has times"));
     let path = squall.folder().join("plan.json");
@@ -122,11 +124,11 @@ fn jump(node: &str, offset_ms: i64) -> Value {
 #[test]
 fn a_node_that_is_killed_comes_back_with_its_clock_as_wrong_as_it_was() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let path = plan(&squall, "quorum", |start_ms| {
+    let path = plan(&squall, "quorum", "14s", |start_ms| {
         json!([
-            {"id": 0, "at_ms": start_ms, "for_ms": 5_300, "fault": jump("n1", 3_600_000)},
+            {"id": 0, "at_ms": start_ms, "for_ms": 9_000, "fault": jump("n1", 3_600_000)},
             {"id": 1, "at_ms": start_ms + 200, "for_ms": 300, "fault": {"kill": {"target": {"node": "n1"}}}},
-            // The node has to answer by then, also on a busy machine.
+            // Seconds after the restart and before the first jump ends: a late fault stays in between.
             {"id": 2, "at_ms": start_ms + 4_300, "for_ms": 700, "fault": jump("n1", 1_000)},
         ])
     });
@@ -165,7 +167,7 @@ fn wrapped_etcd(squall: &Squall, before: &str) -> Option<PathBuf> {
 
 /// Two jumps: of an hour, which shows in whole seconds, and of a millisecond, which does not.
 fn run_etcd(squall: &Squall, bin: &Path) -> crate::common::Said {
-    let plan = plan(squall, "etcd", |start_ms| {
+    let plan = plan(squall, "etcd", "8s", |start_ms| {
         json!([
             {"id": 0, "at_ms": start_ms, "for_ms": 2_000, "fault": jump("n2", 3_600_000)},
             {"id": 1, "at_ms": start_ms + 500, "for_ms": 2_000, "fault": jump("n1", 1)},

@@ -26,11 +26,11 @@ fn run(squall: &Squall, plan: &str) -> Vec<Value> {
 fn a_majority_is_killed_and_stopped_each_node_with_its_proof_and_the_same_ones_again() {
     let Some(squall) = sandbox_or_skip() else { return };
     let schedule = [
-        json!({"id": 0, "at_ms": 1_500, "for_ms": 700, "fault": {"kill": {"target": "leader"}}}),
-        json!({"id": 1, "at_ms": 3_200, "for_ms": 600, "fault": {"kill": {"target": "majority"}}}),
-        json!({"id": 2, "at_ms": 5_000, "for_ms": 600, "fault": {"pause": {"target": {"majority": {"leader": true}}}}}),
+        json!({"id": 0, "at_ms": 2_000, "for_ms": 700, "fault": {"kill": {"target": "leader"}}}),
+        json!({"id": 1, "at_ms": 5_000, "for_ms": 600, "fault": {"kill": {"target": "majority"}}}),
+        json!({"id": 2, "at_ms": 8_000, "for_ms": 600, "fault": {"pause": {"target": {"majority": {"leader": true}}}}}),
     ];
-    let first = play(&squall, "raft", &["--time", "9s"], &schedule);
+    let first = play(&squall, "raft", &["--time", "14s"], &schedule);
     for id in [1, 2] {
         let nodes = stage(&first, id, "applied")["resolved"]["resolved"]["nodes"].clone();
         assert_eq!(nodes.as_array().map(Vec::len), Some(2), "two of three: {first:?}");

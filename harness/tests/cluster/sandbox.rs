@@ -35,7 +35,7 @@ exec sleep 600
     let plan_path = squall.folder().join("plan.json");
     fs::write(
         &plan_path,
-        plan.stdout.replace("\"start_bound_ms\": 15000", "\"start_bound_ms\": 700"),
+        plan.stdout.replace("\"start_bound_ms\": 15000", "\"start_bound_ms\": 3000"),
     )
     .expect("a plan");
     let search = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());

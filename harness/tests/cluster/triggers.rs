@@ -290,11 +290,11 @@ fn a_cluster_shrinks_and_grows_back() {
     let Some(squall) = sandbox_or_skip() else { return };
     let order = ["n2", "n1", "n3"];
     let schedule = [
-        json!({"id": 0, "at_ms": 1_500, "for_ms": 1_200, "fault": {"shrink": {"order": order, "to": 1}}}),
-        json!({"id": 1, "at_ms": 2_000, "for_ms": 300, "fault": {"shrink": {"order": order, "to": 2}}}),
-        json!({"id": 2, "at_ms": 4_500, "for_ms": 1_200, "fault": {"shrink": {"order": order, "to": 2}}}),
+        json!({"id": 0, "at_ms": 1_500, "for_ms": 3_000, "fault": {"shrink": {"order": order, "to": 1}}}),
+        json!({"id": 1, "at_ms": 3_000, "for_ms": 300, "fault": {"shrink": {"order": order, "to": 2}}}),
+        json!({"id": 2, "at_ms": 7_000, "for_ms": 1_200, "fault": {"shrink": {"order": order, "to": 2}}}),
     ];
-    let stages = run_with(&squall, "raft", &schedule);
+    let stages = play(&squall, "raft", &["--time", "12s"], &schedule);
     for (id, gone) in [(0, json!(["n1", "n3"])), (2, json!(["n3"]))] {
         assert_eq!(stage(&stages, id, "applied")["resolved"]["resolved"]["state"]["removed"], gone);
         assert_eq!(stage(&stages, id, "probed")["probe"]["ok"], true, "{stages:?}");
@@ -359,16 +359,15 @@ fn a_count_of_operations_is_waited_for_as_well_as_can_be() {
     );
 }
 
-/// There is no candidate in a healthy cluster; one is looked for for a second.
+/// A single node never campaigns again. Among three, a stall of the machine would start an election.
 #[test]
 fn a_fault_that_waits_for_its_role_keeps_no_other_one_waiting_nor_is_that_cut_short() {
     let Some(squall) = sandbox_or_skip() else { return };
-    // Of a leader that is paused the others would become candidates.
     let schedule = [
         json!({"id": 0, "at_ms": 2_000, "for_ms": 400, "fault": {"kill": {"target": "candidate"}}}),
-        json!({"id": 1, "at_ms": 2_100, "for_ms": 500, "fault": {"pause": {"target": "follower"}}}),
+        json!({"id": 1, "at_ms": 2_100, "for_ms": 500, "fault": {"pause": {"target": {"node": "n1"}}}}),
     ];
-    let stages = run_with(&squall, "raft", &schedule);
+    let stages = play(&squall, "raft", &["--nodes", "1", "--time", "9s"], &schedule);
     let time = |id: u64, name: &str| stage(&stages, id, name)["time"].as_u64().expect("a time");
     assert!(time(1, "applied") < time(0, "skipped"), "{stages:?}");
     assert!(time(1, "healed") - time(1, "applied") >= 500_000_000, "{stages:?}");

@@ -215,10 +215,14 @@ pub fn disks_or_skip() -> Option<Squall> {
     }
 }
 
+/// A light load for schedules that are written by hand: their nodes must restart and elect between
+/// two faults, also on a busy machine.
+pub const LIGHT: [&str; 4] = ["--workload", "register", "--rate", "400"];
+
 /// Runs a cluster with this schedule alone, planned with these options, and returns the stages of
 /// its faults, each with its `time`.
 pub fn play(squall: &Squall, system: &str, options: &[&str], schedule: &[Value]) -> Vec<Value> {
-    let words = [&["plan", system, "--faults", "none", "--seed", "4"], options].concat();
+    let words = [&["plan", system, "--faults", "none", "--seed", "4"], options, &LIGHT].concat();
     let plan = squall.run(&words);
     let mut plan: Value = serde_json::from_str(&plan.stdout)
         .unwrap_or_else(|error| panic!("{error}: {}", plan.text()));

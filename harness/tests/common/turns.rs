@@ -17,9 +17,9 @@ pub struct Turn {
     places: usize,
 }
 
-/// Two runs for each processor.
+/// Three runs for two processors. Four leave no processor idle, and then faults come late.
 fn places() -> usize {
-    std::thread::available_parallelism().map_or(2, usize::from) * 2
+    (std::thread::available_parallelism().map_or(2, usize::from) * 3).div_ceil(2)
 }
 
 fn lock() -> MutexGuard<'static, Places> {
