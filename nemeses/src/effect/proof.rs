@@ -311,7 +311,7 @@ impl LinkProber {
             let (what, seen_us) = if silence.loses {
                 ("us of the longest loss", seen.longest_loss_us())
             } else {
-                ("us of the longest silence", seen.longest_silence_us())
+                ("us of the longest silence", seen.longest_link_silence_us())
             };
             let bound = Bound::new(what, seen_us, silence.expected);
             (pair, vec![bound])

@@ -93,16 +93,32 @@ impl Seen {
     /// sending to the last one's; a flow that ends in silence counts as silent until then.
     #[must_use]
     pub fn longest_silence_us(&self) -> u64 {
-        let (Some(first), Some(last)) = (self.sent_ns.first(), self.sent_ns.last()) else {
-            return 0;
+        self.silences_ns().map(|(from, to)| to - from).max().unwrap_or(0) / 1000
+    }
+
+    /// The longest silence that the link made, in microseconds. Each one counts without the longest
+    /// pause of the sender within it: a machine that halts sends nothing, whatever its links do.
+    pub(super) fn longest_link_silence_us(&self) -> u64 {
+        let of_link = |(from, to): (u64, u64)| {
+            let first = self.sent_ns.partition_point(|sent| *sent <= from).saturating_sub(1);
+            let pauses = self.sent_ns[first..].windows(2).take_while(|sent| sent[0] < to);
+            let within = pauses.map(|sent| sent[1].min(to).saturating_sub(sent[0].max(from)));
+            to - from - within.max().unwrap_or(0)
         };
-        let moments = self.arrivals.iter().map(|arrival| arrival.arrived_ns);
-        let (mut before, mut longest) = (*first, 0);
-        for moment in moments.chain([*last]) {
-            longest = longest.max(moment.saturating_sub(before));
-            before = before.max(moment);
-        }
-        longest / 1000
+        self.silences_ns().map(of_link).max().unwrap_or(0) / 1000
+    }
+
+    /// When each time without an arrival began and ended.
+    fn silences_ns(&self) -> impl Iterator<Item = (u64, u64)> {
+        let flow = self.sent_ns.first().zip(self.sent_ns.last());
+        flow.into_iter().flat_map(|(first, last)| {
+            let moments = self.arrivals.iter().map(|arrival| arrival.arrived_ns).chain([*last]);
+            moments.scan(*first, |before, moment| {
+                let from = *before;
+                *before = from.max(moment);
+                Some((from, *before))
+            })
+        })
     }
 
     /// The longest time in which all that was sent was lost, in microseconds: from the sending of
@@ -177,6 +193,25 @@ mod tests {
         assert_eq!((shut.longest_silence_us(), shut.longest_loss_us()), (5, 3));
         assert_eq!(seen(5, &[]).longest_loss_us(), 4);
         assert_eq!(Seen::default().longest_loss_us(), 0);
+    }
+
+    #[test]
+    fn a_sender_that_halts_proves_no_slow_receiver_and_hides_none() {
+        let flow = |sent_us: [u64; 6], arrived_us: [u64; 6]| Seen {
+            sent_ns: sent_us.map(|us| us * 1000).into(),
+            arrivals: (0..)
+                .zip(arrived_us)
+                .map(|(number, us)| Arrival { number, arrived_ns: us * 1000 })
+                .collect(),
+            n_damaged: 0,
+        };
+        let sent = [0, 10, 460, 470, 480, 490];
+        // The second datagram is under way when the machine halts.
+        let well = flow(sent, [1, 460, 461, 471, 481, 491]);
+        assert_eq!((well.longest_silence_us(), well.longest_link_silence_us()), (459, 9));
+        let held = flow(sent, [1, 11, 461, 620, 620, 620]);
+        assert_eq!(held.longest_link_silence_us(), 149);
+        assert_eq!(Seen::default().longest_link_silence_us(), 0);
     }
 
     #[test]
