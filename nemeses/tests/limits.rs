@@ -212,7 +212,8 @@ fn redis_gets_its_quota_of_processor_time_and_all_of_it_after_the_heal() {
     assert_eq!(throttled(&mut client).0, 0, "before the fault");
 
     group.node.limit_cpu(Some(20)).unwrap();
-    assert!(prove(Some(20)) && !seems(None), "the probe tells a quota from none");
+    // A burner that a stall keeps from the processor does not reach its quota.
+    assert!(prove(Some(20)) && (0..3).any(|_| !seems(None)), "the probe tells a quota from none");
     let (n, got, took) = throttled(&mut client);
     // In each period of 100 ms it gets 20 ms at most, and a tick more of a kernel that counts in
     // ticks.

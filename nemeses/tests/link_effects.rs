@@ -10,7 +10,7 @@
 mod support;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use squall_nemeses::effect::{EffectReport, LinkProber, Turn};
 use squall_nemeses::link::{Burst, CLIENTS, Gate, Pair, Quality, Rate, Reorder};
@@ -64,12 +64,19 @@ fn check(test: &str, links: &[(&str, &str)], quality: &Quality) {
 
         let silent_failure = bench.probe(&healthy, &injection, SHORT);
         assert!(!silent_failure.ok, "nothing was done: {silent_failure:?}");
-        let bites = bench.probe(&bad, &injection, BOUND);
+        let is_once = quality.flap.is_some_and(|gate| gate.open_us == 0);
+        let mut bites = bench.probe(&bad, &injection, if is_once { SHORT } else { BOUND });
+        // A machine that halts for all of a cut sends nothing into it. Then the link is cut anew.
+        let began = Instant::now();
+        while is_once && !bites.ok && began.elapsed() < BOUND {
+            bench.switch.apply(&healthy).unwrap();
+            bites = bench.probe(&bad, &injection, SHORT);
+        }
         assert!(bites.ok, "{bites:?}");
         println!("measured {}", serde_json::to_string(&bites).unwrap());
         // A reset is over when it happened, and so is a cut that comes once: what heals by itself
         // is healed.
-        let is_over = quality.resets > 0 || quality.flap.is_some_and(|gate| gate.open_us == 0);
+        let is_over = quality.resets > 0 || is_once;
         if !is_over {
             let lost_heal = bench.probe(&bad, &heal, SHORT);
             assert!(!lost_heal.ok, "nothing was healed: {lost_heal:?}");

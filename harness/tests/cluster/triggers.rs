@@ -290,7 +290,7 @@ fn a_cluster_shrinks_and_grows_back() {
     let Some(squall) = sandbox_or_skip() else { return };
     let order = ["n2", "n1", "n3"];
     let schedule = [
-        json!({"id": 0, "at_ms": 1_500, "for_ms": 3_000, "fault": {"shrink": {"order": order, "to": 1}}}),
+        json!({"id": 0, "at_ms": 1_800, "for_ms": 3_000, "fault": {"shrink": {"order": order, "to": 1}}}),
         json!({"id": 1, "at_ms": 3_000, "for_ms": 300, "fault": {"shrink": {"order": order, "to": 2}}}),
         json!({"id": 2, "at_ms": 7_000, "for_ms": 1_200, "fault": {"shrink": {"order": order, "to": 2}}}),
     ];

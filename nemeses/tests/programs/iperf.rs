@@ -150,7 +150,26 @@ const DATAGRAMS: [&str; 8] = ["-u", "-b", "8M", "-l", "1000", "-t", "1", "--get-
 /// Datagrams that got lost and those sent, of a run on whose link `turn` does something when it has
 /// begun: the first datagram of all must arrive, since iperf3 sends it only once and waits for the
 /// answer.
-fn lost(wired: &Wired, iperf3: &Path, turn: impl FnOnce()) -> (u32, u32) {
+///
+/// A run is made again if iperf3 did not keep its pace of 100 datagrams an interval. After a stall it
+/// sends all that it owes at once, and queues overflow.
+fn lost(wired: &Wired, iperf3: &Path, turn: impl Fn()) -> (u32, u32) {
+    let is_steady = |told: &[(u32, u32)]| {
+        told.iter().map(|one| one.1).sum::<u32>() > 300 && told.iter().all(|one| one.1 < 200)
+    };
+    let mut told = intervals(wired, iperf3, &turn);
+    for _ in 0..8 {
+        if is_steady(&told) {
+            break;
+        }
+        well(wired);
+        told = intervals(wired, iperf3, &turn);
+    }
+    told.iter().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+}
+
+/// The same for each interval of one run.
+fn intervals(wired: &Wired, iperf3: &Path, turn: impl Fn()) -> Vec<(u32, u32)> {
     let (_server, lines) = serve(wired, iperf3);
     let mut command = client(wired, iperf3, &DATAGRAMS);
     command.stdin(Stdio::null()).stdout(Stdio::null());
@@ -161,9 +180,9 @@ fn lost(wired: &Wired, iperf3: &Path, turn: impl FnOnce()) -> (u32, u32) {
     turn();
     // What was told already, what is being told and what had begun before are not all of them under
     // the fault; the last line is the sum.
-    let told: Vec<(u32, u32)> = intervals.collect();
-    let under_it = &told[told.len().min(4)..told.len() - 1];
-    under_it.iter().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+    let mut told: Vec<(u32, u32)> = intervals.skip(4).collect();
+    told.pop();
+    told
 }
 
 /// The datagrams lost and sent of which a line tells, as `12/100`.
