@@ -127,9 +127,10 @@ fn a_node_that_is_killed_comes_back_with_its_clock_as_wrong_as_it_was() {
     let path = plan(&squall, "quorum", "14s", |start_ms| {
         json!([
             {"id": 0, "at_ms": start_ms, "for_ms": 9_000, "fault": jump("n1", 3_600_000)},
-            {"id": 1, "at_ms": start_ms + 200, "for_ms": 300, "fault": {"kill": {"target": {"node": "n1"}}}},
+            // After the node has told of the jump.
+            {"id": 1, "at_ms": start_ms + 1_500, "for_ms": 300, "fault": {"kill": {"target": {"node": "n1"}}}},
             // Seconds after the restart and before the first jump ends: a late fault stays in between.
-            {"id": 2, "at_ms": start_ms + 4_300, "for_ms": 700, "fault": jump("n1", 1_000)},
+            {"id": 2, "at_ms": start_ms + 5_500, "for_ms": 700, "fault": jump("n1", 1_000)},
         ])
     });
     let run = squall.run(&["run", "--plan", &path.display().to_string()]);

@@ -207,7 +207,9 @@ fn domains_are_as_far_apart_as_asked_and_a_slow_region_is_slower() {
         return crate::common::skip(&error.to_string());
     }
     let Some(squall) = sandbox_or_skip() else { return };
-    let args = "run --topology 2x1x2 --latency zones=10ms --time 8s --seed 6 --faults region-slow,rack-down";
+    // Seconds between the faults: a rack that is down would hide the links of a late heal.
+    let args = "run --topology 2x1x2 --latency zones=10ms --time 12s --seed 6 \
+                --faults region-slow,rack-down --fault-every 4s --fault-for 700ms";
     let said = squall.run(&args.split(' ').collect::<Vec<_>>());
     assert_eq!(said.status.code(), Some(0), "{}", said.text());
     let history = std::fs::read_to_string(squall.latest().join("history.jsonl")).unwrap();
