@@ -53,4 +53,5 @@ class Store(http.server.BaseHTTPRequestHandler):
     log_message = lambda *_: None
 
 
+http.server.ThreadingHTTPServer.request_queue_size = 128
 http.server.ThreadingHTTPServer((me, 8080), Store).serve_forever()

@@ -16,6 +16,16 @@ me, first, keeps_keys = sys.argv[1], socket.gethostbyname(sys.argv[2]), sys.argv
 data, done, lock = {}, {}, threading.Lock()
 
 
+def save(text):
+    try:
+        log.write(text)
+        log.flush()
+        os.fsync(log.fileno())
+    except OSError as error:  # To go on would leave a hole in the log.
+        print(error, file=sys.stderr, flush=True)
+        os._exit(1)
+
+
 def apply(op):
     """Does a change once, however often it is asked for."""
     if keeps_keys and op["id"] in done:
@@ -39,18 +49,20 @@ def serve(request, context):
             empty = {"counter": 0, "set": []}.get(op["type"])
             return json.dumps(data.get(op["key"], empty)).encode()
         if op["id"] not in done or not keeps_keys:
-            log.write(json.dumps(op) + "\n")
-            log.flush()
-            os.fsync(log.fileno())
+            save(json.dumps(op) + "\n")
         apply(op)
         return b"null"
 
 
-if os.path.exists("log"):
-    for line in open("log"):
-        if line.endswith("\n"):  # What a crash cut off was never acknowledged.
-            apply(json.loads(line))
-log = open("log", "a")
+# What a crash cut off was never acknowledged.
+lines = [line for line in open("log") if line.endswith("\n")] if os.path.exists("log") else []
+for line in lines:
+    apply(json.loads(line))
+# A new log, because the end of the old one may be cut, or may never reach the disk.
+log = open("log.new", "w")
+save("".join(lines))
+os.rename("log.new", "log")
+os.fsync(os.open(".", os.O_RDONLY))
 if me != first:
     pass_on_to = grpc.insecure_channel(first + ":50051").unary_unary("/squall.Store/Ask")
 

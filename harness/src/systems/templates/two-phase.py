@@ -26,11 +26,19 @@ def part_of(key):
     return f"n{zlib.crc32(key.encode()) % n_nodes + 1}"
 
 
+def save(text):
+    try:
+        log.write(text)
+        log.flush()
+        os.fsync(log.fileno())
+    except OSError as error:  # To go on would leave a hole in the log.
+        print(error, file=sys.stderr, flush=True)
+        os._exit(1)
+
+
 def record(*entry):
     """Makes a line of the log durable, and does what it says."""
-    log.write(json.dumps(entry) + "\n")
-    log.flush()
-    os.fsync(log.fileno())
+    save(json.dumps(entry) + "\n")
     replay(*entry)
 
 
@@ -156,13 +164,17 @@ class Node(http.server.BaseHTTPRequestHandler):
     log_message = lambda *_: None
 
 
-if os.path.exists("log"):
-    with mutex:
-        for line in open("log"):
-            if line.endswith("\n"):
-                replay(*json.loads(line))
+# What a crash cut off was never acknowledged.
+lines = [line for line in open("log") if line.endswith("\n")] if os.path.exists("log") else []
+with mutex:
+    for line in lines:
+        replay(*json.loads(line))
+# A new log, because the end of the old one may be cut, or may never reach the disk.
+log = open("log.new", "w")
+save("".join(lines))
+os.rename("log.new", "log")
+os.fsync(os.open(".", os.O_RDONLY))
 started = time.time_ns()
-log = open("log", "a")
 threading.Thread(target=resolve, daemon=True).start()
 http.server.ThreadingHTTPServer.request_queue_size = 128
 http.server.ThreadingHTTPServer(("", 8080), Node).serve_forever()
