@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::common::{Said, Squall, exit_code, have, sandbox_or_skip, skip};
+use crate::common::{LINES, Said, Squall, exit_code, have, sandbox_or_skip, skip};
 
 /// n1 has the data. The others pass requests on, or redirect their clients.
 const STORE: &str = r#"
@@ -117,18 +117,14 @@ fn a_question_for_the_leader_that_takes_too_long_is_named() {
 
 /// Lists in the memory of n1, behind a client that ends at anything but a transaction.
 const LISTS: &str = r#"
-import json, socketserver, sys
+import lines
 lists = {}
-class Node(socketserver.StreamRequestHandler):
-    def handle(self):
-        for line in self.rfile:
-            steps = json.loads(line)
-            for step in steps:
-                if step[0] == "append": lists.setdefault(step[1], []).append(step[2])
-                else: step[2] = list(lists.get(step[1], []))
-            self.wfile.write((json.dumps({"ok": steps}) + "\n").encode())
-socketserver.ThreadingTCPServer.allow_reuse_address = True
-socketserver.ThreadingTCPServer((sys.argv[1], 8080), Node).serve_forever()
+def answer(steps):
+    for step in steps:
+        if step[0] == "append": lists.setdefault(step[1], []).append(step[2])
+        else: step[2] = list(lists.get(step[1], []))
+    return {"ok": steps}
+lines.serve(8080, answer)
 "#;
 
 const LISTS_CLIENT: &str = r#"
@@ -144,11 +140,10 @@ for line in sys.stdin:
 #[test]
 fn a_client_may_know_transactions_and_nothing_else() {
     let Some(squall) = begin() else { return };
-    for (name, text) in [("lists.py", LISTS), ("client.py", LISTS_CLIENT)] {
+    for (name, text) in [LINES, ("lists.py", LISTS), ("client.py", LISTS_CLIENT)] {
         fs::write(squall.folder().join(name), text).expect("a program");
     }
-    let text =
-        "port = 8080\nrun = 'exec python3 $FILES/lists.py $IP'\nclient = 'python3 client.py'\n";
+    let text = "port = 8080\nrun = 'exec python3 $FILES/lists.py'\nclient = 'python3 client.py'\n";
     let said = run(&squall, text, &["--workload", "list-append"]);
     assert_eq!(exit_code(&said), 0, "{}", said.text());
     assert!(said.stdout.contains("not tried: partitions, killed nodes"), "{}", said.text());
@@ -160,11 +155,11 @@ fn a_client_program_may_meet_nodes_that_serve_nobody() {
     let refusal = "    if '\"node\":\"n1\"' not in line:\n        \
         print('{\"failed\": \"closed\"}', flush=True)\n        continue\n    node = node or";
     let client = LISTS_CLIENT.replace("    node = node or", refusal);
-    for (name, text) in [("lists.py", LISTS), ("client.py", &*client)] {
+    for (name, text) in [LINES, ("lists.py", LISTS), ("client.py", &*client)] {
         fs::write(squall.folder().join(name), text).expect("a program");
     }
     let text = "port = 8080\nclient = 'python3 client.py'\nready = 'true'\n\
-        run = '[ $NODE = n1 ] || exec sleep 1000; exec python3 $FILES/lists.py $IP'\n";
+        run = '[ $NODE = n1 ] || exec sleep 1000; exec python3 $FILES/lists.py'\n";
     let said = run(&squall, text, &["--workload", "list-append"]);
     assert_eq!(exit_code(&said), 0, "{}", said.text());
 }

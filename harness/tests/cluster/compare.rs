@@ -30,8 +30,7 @@ fn a_planted_bug_where_theory_allows_no_violation_is_marked() {
 #[test]
 fn an_upgrade_that_drops_fields_does_not_pass_the_gate() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let old = squall.folder().join("old-build");
-    std::fs::copy(env!("CARGO_BIN_EXE_squall"), &old).expect("a copy");
+    let old = squall.copy_program("old-build");
     let length = std::fs::metadata(&old).expect("a copy").len();
     let file = r#"
         squall_gate = 1

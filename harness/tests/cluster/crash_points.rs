@@ -39,6 +39,7 @@ class Store(http.server.BaseHTTPRequestHandler):
 
 folder = os.open(".", os.O_RDONLY)
 os.fsync(folder)
+http.server.ThreadingHTTPServer.request_queue_size = 128
 http.server.ThreadingHTTPServer((sys.argv[1], 8080), Store).serve_forever()
 "#;
 

@@ -43,6 +43,7 @@ class Node(socketserver.StreamRequestHandler):
                 if revision % 50 == 0 and MISTAKE == "early": self.say({"bookmark": revision + 3})
 socketserver.ThreadingTCPServer.allow_reuse_address = True
 socketserver.ThreadingTCPServer.daemon_threads = True
+socketserver.ThreadingTCPServer.request_queue_size = 128
 socketserver.ThreadingTCPServer((sys.argv[1], 7000), Node).serve_forever()
 "#;
 

@@ -76,8 +76,7 @@ fn a_violation_comes_again_from_its_history_alone() {
 #[test]
 fn another_build_is_tested_and_named() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let other = squall.folder().join("other-build");
-    std::fs::copy(env!("CARGO_BIN_EXE_squall"), &other).expect("a copy");
+    let other = squall.copy_program("other-build");
     let calm = ["run", "raft", "--time", "1s", "--faults", "none", "--program", "other-build"];
     let run = squall.run(&calm);
     let folder = squall.latest();

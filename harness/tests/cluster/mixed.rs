@@ -15,7 +15,8 @@ fn the_usual_run_of_raft_is_proved_exported_and_judged_by_a_model() {
         assert!(said.text().contains(words), "{args:?} should say `{words}`: {}", said.text());
         said.stdout
     };
-    says(&["run", "raft", "--faults=none", "--time=3s", "--stop-on-violation"], 0, "8 workloads");
+    let calm = ["run", "raft", "--faults=none", "--time=3s", "--seed=7", "--stop-on-violation"];
+    says(&calm, 0, "8 workloads");
     says(&["check", "latest", "--model=cas-register", "--proof=proof"], 0, "8 workloads");
     says(&["check", "latest", "--verify=proof"], 0, "PROVED VALID  8 workloads");
 
@@ -49,7 +50,7 @@ fn the_usual_run_of_raft_is_proved_exported_and_judged_by_a_model() {
 #[test]
 fn each_node_has_a_client_that_only_reads_and_one_that_only_writes() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let said = squall.run(&["run", "raft", "--faults=transfer", "--time=4s"]);
+    let said = squall.run(&["run", "raft", "--faults=transfer", "--time=4s", "--seed=7"]);
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
     let lines: Vec<Value> = history.lines().flat_map(serde_json::from_str).collect();
     let seats = lines[0]["seats"].as_u64().expect("the header counts them");
@@ -81,7 +82,7 @@ fn final_reads_leave_a_node_that_calls_itself_the_leader_and_refuses() {
     edit("python.toml", "client =", "leader = \"test $NODE != n3\"\nclient =");
     let refusal = "    if op['node'] == 'n2':\n        print('{\"failed\": \"not now\"}', flush=True)\n        continue\n";
     edit("client.py", "    node = http", &format!("{refusal}    node = http"));
-    let said = squall.run(&["run", "python.toml", "--faults=none", "--time=3s"]);
+    let said = squall.run(&["run", "python.toml", "--faults=none", "--time=3s", "--seed=7"]);
     assert_eq!(exit_code(&said), 0, "{}", said.text());
 }
 

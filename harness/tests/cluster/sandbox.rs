@@ -118,8 +118,7 @@ fn a_program_below_tmp_is_shown_with_what_it_needs() {
 #[test]
 fn a_binary_replaced_during_a_run_changes_nothing() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let copy = squall.folder().join("squall-copy");
-    fs::copy(env!("CARGO_BIN_EXE_squall"), &copy).expect("the program can be copied");
+    let copy = squall.copy_program("squall-copy");
     let child = squall.spawn_program(
         &copy,
         &["run", "--faults", "kill", "--seed", "1", "--time", "5s"],

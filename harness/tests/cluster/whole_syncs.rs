@@ -52,6 +52,7 @@ class Store(http.server.BaseHTTPRequestHandler):
         self.reply(b"")
 
 assert syncfs(999) == -1, "the kernel still refuses what is not open"
+http.server.ThreadingHTTPServer.request_queue_size = 128
 http.server.ThreadingHTTPServer((sys.argv[1], 8080), Store).serve_forever()
 "#;
 

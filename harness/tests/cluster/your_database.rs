@@ -4,7 +4,9 @@
 use std::fs;
 use std::path::Path;
 
-use crate::common::{Squall, exit_code, have, sandbox_or_skip, skip};
+use serde_json::json;
+
+use crate::common::{LINES, Squall, exit_code, have, open_fuse, play, sandbox_or_skip, skip};
 
 /// The program, in a folder with the files of a template.
 fn begin(template: &[&str]) -> Option<Squall> {
@@ -87,21 +89,18 @@ fn a_mistake_in_the_file_or_the_client_is_named_at_once() {
 
 /// Queues and locks in the memory of each node. So a lock is held twice where two nodes are asked.
 const SERVICE: &str = r#"
-import collections, json, socketserver, sys
+import collections, lines
 queues, locks = collections.defaultdict(list), {}
-class Node(socketserver.StreamRequestHandler):
-    def handle(self):
-        for line in self.rfile:
-            f, key, value = json.loads(line)
-            said = {"ok": None}
-            if f == "enqueue": queues[key].append(value)
-            elif f == "dequeue": said = {"ok": queues[key].pop(0) if queues[key] else None}
-            elif f == "drain": said = {"ok": queues.pop(key, [])}
-            elif f == "acquire" and locks.setdefault(key, value) != value: said = {"failed": "held"}
-            elif f == "release" and locks.pop(key, None) != value: said = {"failed": "not held"}
-            self.wfile.write((json.dumps(said) + "\n").encode())
-socketserver.ThreadingTCPServer.allow_reuse_address = True
-socketserver.ThreadingTCPServer((sys.argv[1], 7000), Node).serve_forever()
+def answer(request):
+    f, key, value = request
+    if f == "enqueue": queues[key].append(value)
+    elif f == "dequeue": return {"ok": queues[key].pop(0) if queues[key] else None}
+    elif f == "drain": return {"ok": queues.pop(key, [])}
+    elif f == "acquire" and locks.setdefault(key, value) != value: return {"failed": "held"}
+    elif f == "release" and locks.get(key) != value: return {"failed": "not held"}
+    elif f == "release": del locks[key]
+    return {"ok": None}
+lines.serve(7000, answer)
 "#;
 
 const ASKS: &str = r#"
@@ -123,11 +122,12 @@ fn queues_and_locks_are_judged_by_what_the_cluster_file_promises() {
     let write = |name: &str, text: &str| {
         fs::write(squall.folder().join(name), text).expect("a file of the test");
     };
+    write(LINES.0, LINES.1);
     write("service.py", SERVICE);
     write("asks.py", ASKS);
     let file = |only: &str| {
         format!(
-            "port = 7000\nrun = \"exec python3 $FILES/service.py $IP\"\nclient = \"{only}python3 asks.py\"\n"
+            "port = 7000\nrun = \"exec python3 $FILES/service.py\"\nclient = \"{only}python3 asks.py\"\n"
         )
     };
     write("one.toml", &(file("ONLY=n1 ") + "promises = \"in-order\"\nlease = \"5s\"\n"));
@@ -169,6 +169,7 @@ class Node(http.server.BaseHTTPRequestHandler):
         held[self.path] = value
         self.answer(204)
     def log_message(self, *words): pass
+http.server.ThreadingHTTPServer.request_queue_size = 128
 http.server.ThreadingHTTPServer(("", 7000), Node).serve_forever()
 "#;
 
@@ -225,28 +226,42 @@ fn transactions_over_several_nodes_are_whole_while_coordinators_are_killed() {
     assert!(run.stdout.contains("the bank kept its total"), "{}", run.text());
 }
 
+/// Who goes on after a failed fsync leaves a hole in the log, and cannot start after a power failure.
+#[test]
+fn the_stores_of_templates_end_at_a_failed_fsync_and_start_again() {
+    if let Err(error) = open_fuse() {
+        return skip(&format!("cannot mount Squall's disks: {error}"));
+    }
+    let n1 = json!({"node": "n1"});
+    let schedule = [
+        json!({"id": 0, "at_ms": 2_000, "for_ms": 2_000, "fault": {"fsync": {"target": n1}}}),
+        json!({"id": 1, "at_ms": 7_000, "for_ms": 500, "fault": {"power": {"hits": {"one": n1}}}}),
+    ];
+    for template in ["python", "two-phase"] {
+        let Some(squall) = begin(&[template]) else { return };
+        play(&squall, &format!("{template}.toml"), &["--nodes=1", "--time=12s"], &schedule);
+        let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
+        let has_ended = |line: &str| line.contains(r#""f":"exit""#) && line.contains("status 1");
+        assert!(history.lines().any(has_ended), "{template} went on");
+    }
+}
+
 /// A register in the memory of the only node, behind mutual TLS.
 const SEALED: &str = r#"
-import json, os, socketserver, ssl
+import json, lines, os, ssl
 tls, held = os.environ["TLS"], {}
 if os.path.exists("held"): held = json.load(open("held"))
 context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=tls + "/ca.pem")
 context.load_cert_chain(tls + "/cert.pem", tls + "/key.pem")
 context.verify_mode = ssl.CERT_REQUIRED
-class Node(socketserver.StreamRequestHandler):
-    def setup(self):
-        self.request = context.wrap_socket(self.request, server_side=True)
-        super().setup()
-    def handle(self):
-        for line in self.rfile:
-            f, key, value = json.loads(line)
-            if f == "write":
-                held[key] = value
-                with open("new", "w") as file: json.dump(held, file)
-                os.rename("new", "held")
-            self.wfile.write((json.dumps({"ok": None if f == "write" else held.get(key)}) + "\n").encode())
-socketserver.ThreadingTCPServer.allow_reuse_address = True
-socketserver.ThreadingTCPServer(("", 7000), Node).serve_forever()
+def answer(request):
+    f, key, value = request
+    if f != "write": return {"ok": held.get(key)}
+    held[key] = value
+    with open("new", "w") as file: json.dump(held, file)
+    os.rename("new", "held")
+    return {"ok": None}
+lines.serve(7000, answer, lambda connection: context.wrap_socket(connection, server_side=True))
 "#;
 
 const SEALED_ASKS: &str = r#"
@@ -276,7 +291,7 @@ fn a_certificate_expires_and_is_renewed() {
     let Some(squall) = begin(&["python"]) else { return };
     let file = "port = 7000\ntls = true\nrun = \"exec python3 $FILES/sealed.py\"\nclient = \"python3 sealed-asks.py\"\n";
     for (name, text) in
-        [("sealed.toml", file), ("sealed.py", SEALED), ("sealed-asks.py", SEALED_ASKS)]
+        [LINES, ("sealed.toml", file), ("sealed.py", SEALED), ("sealed-asks.py", SEALED_ASKS)]
     {
         fs::write(squall.folder().join(name), text).expect("a file of the test");
     }
@@ -288,4 +303,6 @@ fn a_certificate_expires_and_is_renewed() {
         assert!(history.contains(said), "{said}: {}", run.text());
     }
     assert!(history.contains("certificate verify failed"), "clients notice it: {}", run.text());
+    let log = fs::read_to_string(squall.latest().join("nodes/n1/log.txt")).expect("a log");
+    assert!(!log.contains("FileNotFoundError"), "two writes met in one file: {log}");
 }

@@ -20,6 +20,9 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use turns::Turn;
 
+/// The name and the text of the module by which small stores in Python serve.
+pub const LINES: (&str, &str) = ("lines.py", include_str!("../data/lines.py"));
+
 /// Whether there is time for the tests that take minutes. CI has it every night.
 pub fn is_long() -> bool {
     std::env::var_os("SQUALL_LONG").is_some()
@@ -69,6 +72,15 @@ impl Squall {
 
     pub fn folder(&self) -> &Path {
         self.folder.path()
+    }
+
+    /// Copies the program into the folder. `cp` writes it: a file that this process holds open would
+    /// pass to the children of other tests, and could not be started meanwhile.
+    pub fn copy_program(&self, name: &str) -> PathBuf {
+        let copy = self.folder().join(name);
+        let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_squall")).arg(&copy).status();
+        assert!(copied.expect("cp can be started").success(), "the program can be copied");
+        copy
     }
 
     /// The newest run.
