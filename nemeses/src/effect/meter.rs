@@ -24,6 +24,8 @@ const MAGIC: [u8; 8] = *b"squallfl";
 const IP_AND_UDP_BYTES: usize = 28;
 /// Room for a thousand datagrams that come at once.
 const BUFFER_BYTES: usize = 4 << 20;
+/// The longest single wait, so that a stall shows as a wait that ends late.
+const WAIT_MAX: Duration = Duration::from_millis(10);
 
 /// What is sent over each link.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +45,7 @@ pub struct Flow {
 pub struct Meter {
     ends: Vec<End>,
     nonce: u64,
+    stall: Duration,
 }
 
 #[derive(Debug)]
@@ -67,7 +70,7 @@ impl Meter {
     /// If a namespace cannot be entered, or an end's address is not in it.
     pub fn open(ends: &[Target]) -> Result<Meter> {
         let ends = ends.iter().map(End::open).collect::<Result<_>>()?;
-        Ok(Meter { ends, nonce: 0 })
+        Ok(Meter { ends, nonce: 0, stall: Duration::ZERO })
     }
 
     /// Sends a flow over each of these links, all at once, and says what arrived.
@@ -80,6 +83,7 @@ impl Meter {
         flow: Flow,
     ) -> Result<BTreeMap<Pair, Seen>> {
         self.nonce += 1;
+        self.stall = Duration::ZERO;
         let mut going =
             links.into_iter().map(|pair| self.start(pair)).collect::<Result<Vec<_>>>()?;
         if going.is_empty() {
@@ -108,6 +112,11 @@ impl Meter {
         Ok(going.into_iter().map(|link| (link.pair, link.seen)).gather())
     }
 
+    /// The longest stall of the machine during the last flow. What came meanwhile counts as late.
+    pub(super) fn longest_stall(&self) -> Duration {
+        self.stall
+    }
+
     fn start(&self, pair: Pair) -> Result<Going> {
         let place = |id: &String| {
             let found = self.ends.iter().position(|end| end.id == *id);
@@ -129,15 +138,17 @@ impl Meter {
         datagram
     }
 
-    /// Waits for datagrams until a moment, and takes those that come.
+    /// Waits for datagrams, until a moment at the latest, and takes those that come.
     fn receive(
-        &self,
+        &mut self,
         going: &mut [Going],
         begin: Instant,
         until: Instant,
         flow: Flow,
     ) -> Result<()> {
-        let left = until.saturating_duration_since(Instant::now());
+        let now = Instant::now();
+        let left = until.saturating_duration_since(now).min(WAIT_MAX);
+        let due = now + left;
         let left = Timespec {
             tv_sec: i64::try_from(left.as_secs()).unwrap_or(i64::MAX),
             tv_nsec: left.subsec_nanos().into(),
@@ -148,6 +159,7 @@ impl Meter {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(error) => return Err(Error::system("wait for datagrams")(error)),
         }
+        self.stall = self.stall.max(due.elapsed());
         self.drain(going, begin, flow);
         Ok(())
     }
@@ -222,7 +234,7 @@ mod tests {
             let SocketAddr::V4(address) = socket.local_addr().unwrap() else { unreachable!() };
             End { id: id.into(), address, socket }
         };
-        Meter { ends: vec![end("n1"), end("n2")], nonce: 0 }
+        Meter { ends: vec![end("n1"), end("n2")], nonce: 0, stall: Duration::ZERO }
     }
 
     const FLOW: Flow = Flow {

@@ -31,6 +31,10 @@ const LARGE: usize = 1500;
 const JITTERED: u32 = 9;
 /// Between two datagrams that show jitter: in that time the switch's changes, too.
 const JITTER_SPACING: Duration = Duration::from_millis(20);
+/// A stall from this length on can hold so many of them that it looks like jitter.
+const JITTER_STALL: Duration = JITTER_SPACING.saturating_mul(JITTERED / 2 - 1);
+/// Flows that are sent to get one without such a stall.
+const JITTER_FLOWS: u32 = 3;
 /// Datagrams that show a pace.
 const PACED: u32 = 200;
 /// The slowest flow has the first one's datagrams in so many times the time, as a power of two.
@@ -221,14 +225,22 @@ impl LinkProber {
             spacing: JITTER_SPACING,
             patience: links.iter().map(|pair| longest(&turns[pair].now)).max().unwrap_or(PATIENCE),
         };
-        let seen = self.meter.measure(links, flow)?;
+        let (mut seen, mut has_stalled) = (BTreeMap::new(), false);
+        for _ in 0..JITTER_FLOWS {
+            seen = self.meter.measure(links.iter().cloned(), flow)?;
+            has_stalled = self.meter.longest_stall() >= JITTER_STALL;
+            if !has_stalled {
+                break;
+            }
+        }
         let judge = |(pair, seen): (Pair, Seen)| {
             let Turn { before, now } = &turns[&pair];
             let what = format!("datagrams of {JITTERED} that took the same time");
             let alike = seen.n_near_median(now.jitter_us / 8);
             let alike = Bound::new(&what, alike, (0, Some((JITTERED / 2).into())));
             let median = Bound::new(MEDIAN, seen.median_us().unwrap_or(0), delay(before, now));
-            (pair, vec![median, alike])
+            let stalled = has_stalled.then(|| Bound::new("stalls of the machine", 1, (0, Some(0))));
+            (pair, [median, alike].into_iter().chain(stalled).collect())
         };
         Ok(seen.into_iter().map(judge).gather())
     }

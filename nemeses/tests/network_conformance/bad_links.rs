@@ -93,6 +93,13 @@ fn the_probes_miss_a_jitter_that_is_not_there() {
         let bound = Duration::from_millis(500);
         let report = prober.prove(&turns, &mut Prepared::default(), bound).unwrap();
         assert!(!report.ok, "{report:?}");
+
+        // A stall holds the datagrams that are under way, each for another time.
+        let stall = "sleep 0.18; kill -STOP $PPID; sleep 0.45; kill -CONT $PPID";
+        let mut stall = std::process::Command::new("sh").args(["-c", stall]).spawn().unwrap();
+        let report = prober.prove(&turns, &mut Prepared::default(), bound).unwrap();
+        assert!(stall.wait().unwrap().success());
+        assert!(!report.ok, "{report:?}");
     });
 }
 
