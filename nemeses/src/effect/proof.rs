@@ -56,7 +56,8 @@ pub struct Turn {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EffectReport {
-    /// Whether every bound held on every link, all in one and the same try.
+    /// Whether every bound held on every link, all in one and the same try. Only a jitter that an
+    /// earlier try has shown is not measured again.
     pub ok: bool,
     /// What was seen of each link, in the last try.
     pub links: BTreeMap<Pair, Vec<Bound>>,
@@ -155,9 +156,10 @@ impl LinkProber {
         let turns: BTreeMap<Pair, Turn> =
             visible.map(|(pair, turn)| (pair.clone(), turn.clone())).gather();
         let resets = self.resets(&turns, prepared, bound)?;
+        let mut jittered = Found::new();
         for tries in 1.. {
             let mut links = resets.clone();
-            for (pair, bounds) in self.look(&turns, slowness(&turns, tries))? {
+            for (pair, bounds) in self.look(&turns, slowness(&turns, tries), &mut jittered)? {
                 links.entry(pair).or_default().extend(bounds);
             }
             let ok = links.values().flatten().all(Bound::holds);
@@ -174,14 +176,19 @@ impl LinkProber {
         unreachable!("every try sends datagrams, so the time is up before four billion tries")
     }
 
-    fn look(&mut self, turns: &BTreeMap<Pair, Turn>, slowness: u32) -> Result<Found> {
+    fn look(
+        &mut self,
+        turns: &BTreeMap<Pair, Turn>,
+        slowness: u32,
+        jittered: &mut Found,
+    ) -> Result<Found> {
         let mut found = Found::new();
         let mut add = |more: Found| {
             more.into_iter()
                 .for_each(|(pair, bounds)| found.entry(pair).or_default().extend(bounds))
         };
         add(self.small(turns, slowness)?);
-        add(self.jitter(turns)?);
+        add(self.jitter(turns, jittered)?);
         add(self.large(turns)?);
         add(self.pace(turns)?);
         add(self.gates(turns)?);
@@ -216,8 +223,11 @@ impl LinkProber {
 
     /// Delay and jitter, the latter by how few datagrams take the same time to within an eighth of
     /// it. The median is the measure, as a busy machine is late by itself.
-    fn jitter(&mut self, turns: &BTreeMap<Pair, Turn>) -> Result<Found> {
-        let jitters = turns.iter().filter(|(_, turn)| shows_jitter(turn));
+    ///
+    /// A link stays in `shown` once its bounds held: among many links, one always looks even by chance.
+    fn jitter(&mut self, turns: &BTreeMap<Pair, Turn>, shown: &mut Found) -> Result<Found> {
+        let jitters =
+            turns.iter().filter(|(pair, turn)| shows_jitter(turn) && !shown.contains_key(pair));
         let links: Vec<Pair> = jitters.map(|(pair, _)| pair.clone()).collect();
         let flow = Flow {
             n: JITTERED,
@@ -242,7 +252,11 @@ impl LinkProber {
             let stalled = has_stalled.then(|| Bound::new("stalls of the machine", 1, (0, Some(0))));
             (pair, [median, alike].into_iter().chain(stalled).collect())
         };
-        Ok(seen.into_iter().map(judge).gather())
+        let mut found: Found = seen.into_iter().map(judge).gather();
+        found.extend(shown.clone());
+        shown.clone_from(&found);
+        shown.retain(|_, bounds| bounds.iter().all(Bound::holds));
+        Ok(found)
     }
 
     /// Black holes, by packets that are too large for them.

@@ -103,6 +103,32 @@ fn the_probes_miss_a_jitter_that_is_not_there() {
     });
 }
 
+/// By chance a few of so many links look even in each try.
+#[test]
+fn the_probes_see_a_jitter_on_all_links_of_nine_nodes() {
+    each_network("bad_links::the_probes_see_a_jitter_on_all_links_of_nine_nodes", 9, |wired| {
+        let now = Quality { delay_us: 240_000, jitter_us: 60_000, ..Quality::default() };
+        if !wired.takes(&now) {
+            return;
+        }
+        let nodes: Vec<String> = (1..=9).map(|number| format!("n{number}")).collect();
+        let pairs = nodes.iter().flat_map(|from| nodes.iter().map(move |to| (from, to)));
+        let links: Vec<_> = pairs
+            .filter(|(from, to)| from != to)
+            .map(|(from, to)| (&**from, &**to, &now))
+            .collect();
+        wired.apply(&links);
+        let turn = Turn { before: Quality::default(), now: now.clone() };
+        let turns =
+            links.iter().map(|(from, to, _)| (Pair::new(*from, *to), turn.clone())).collect();
+        let mut prober = LinkProber::open(&wired.star.targets).unwrap();
+        let report =
+            prober.prove(&turns, &mut Prepared::default(), Duration::from_secs(10)).unwrap();
+        println!("measured jitter on 72 links: {} tries", report.tries);
+        assert!(report.ok && report.links.len() == 72 && report.tries <= 6, "{report:?}");
+    });
+}
+
 #[test]
 fn loses_as_many_as_asked() {
     let quality = Quality { loss_ppm: 100_000, ..Quality::default() };
