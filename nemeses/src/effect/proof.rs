@@ -31,7 +31,7 @@ const LARGE: usize = 1500;
 const JITTERED: u32 = 9;
 /// Between two datagrams that show jitter: in that time the switch's changes, too.
 const JITTER_SPACING: Duration = Duration::from_millis(20);
-/// A stall from this length on can hold so many of them that it looks like jitter.
+/// A stall this long delays enough datagrams to look like jitter.
 const JITTER_STALL: Duration = JITTER_SPACING.saturating_mul(JITTERED / 2 - 1);
 /// Flows that are sent to get one without such a stall.
 const JITTER_FLOWS: u32 = 3;

@@ -103,7 +103,7 @@ fn the_probes_miss_a_jitter_that_is_not_there() {
     });
 }
 
-/// By chance a few of so many links look even in each try.
+/// In each try, a few of the 72 links show no jitter by chance.
 #[test]
 fn the_probes_see_a_jitter_on_all_links_of_nine_nodes() {
     each_network("bad_links::the_probes_see_a_jitter_on_all_links_of_nine_nodes", 9, |wired| {
