@@ -7,6 +7,7 @@
 
 mod axis;
 mod crash_points;
+pub(crate) mod debug_build;
 pub mod hints;
 mod isolation;
 mod json;
@@ -219,6 +220,9 @@ impl Report {
     fn numbers_within(&self, limits: &Limits) -> String {
         let mut lines = numbers_text::lines(&self.numbers, limits);
         lines.extend(self.objects.line());
+        if debug_build::recorded(self.header.as_ref()) {
+            lines.push(debug_build::WARNING.into());
+        }
         text::set_off(&lines)
     }
 

@@ -46,6 +46,15 @@ fn a_valid_run() {
 }
 
 #[test]
+fn only_a_run_that_a_debug_build_recorded_warns_about_its_latencies() {
+    let mut story = Story::good();
+    assert!(!printed(&story).contains("debug build"));
+    story.header["debug_build"] = json!(true);
+    assert!(printed(&story).contains("debug build"));
+    assert!(report(&story).files().report.contains("debug build"));
+}
+
+#[test]
 fn a_run_is_told_in_under_thirty_lines() {
     let lines = printed(&Story::good()).lines().count();
     assert!(lines < 30, "{lines} lines");

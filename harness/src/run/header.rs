@@ -7,6 +7,7 @@ use squall_checker::history::mark::{Header, LEFT_OUT};
 use crate::codec;
 use crate::plan::upgrade::{UPGRADE, Upgrade};
 use crate::plan::{PLAN, Plan, node_names};
+use crate::report::debug_build;
 use crate::results::RunFolder;
 use crate::run::faults::network::Network;
 use crate::systems::System;
@@ -30,6 +31,9 @@ pub(super) fn header(
     }
     if !left_out.is_empty() {
         extra.insert(LEFT_OUT.into(), codec::value(left_out));
+    }
+    if cfg!(debug_assertions) {
+        extra.insert(debug_build::FIELD.into(), true.into());
     }
     Header {
         squall_history: 1,

@@ -14,6 +14,7 @@ use super::inside::Inside;
 use super::load::{Load, Share, Uptime, Window};
 use crate::campaign::compare::load::Tail;
 use crate::codec;
+use crate::report::debug_build;
 use crate::report::numbers::{FirstSuccess, Numbers};
 use crate::results::left::{Finding, last_words};
 use crate::results::{self, LATEST, RunFolder};
@@ -36,6 +37,9 @@ pub(crate) struct Measured {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) witness: Option<Proof>,
     pub(crate) operations: u64,
+    /// Whether an unoptimised build made the run.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) debug_build: bool,
     #[serde(flatten)]
     pub(crate) staleness: Staleness,
     /// Latencies of successful operations during the storm.
@@ -200,6 +204,7 @@ fn of_history(history: &History, inside: Inside) -> Measured {
         unstarted: None,
         witness: None,
         operations,
+        debug_build: debug_build::recorded(history.header.as_ref()),
         staleness: Staleness::of(history),
         read: load.tail("read"),
         write: load.tail("write"),

@@ -13,6 +13,7 @@ use squall_checker::sorting;
 
 use crate::campaign::compare::Measured;
 use crate::campaign::gate::{Answer, Checked, Outcome};
+use crate::report::debug_build;
 use crate::report::links::of_run;
 use crate::report::page::{Kind, cells, frame, sentence, table};
 use crate::report::words::{plural, shown, wrapped};
@@ -55,12 +56,19 @@ fn programs(checks: &[Checked]) -> Vec<String> {
     all.into_iter().map(told).collect()
 }
 
+/// The warning to show if a debug build made any of the runs.
+fn debug_warning(checks: &[Checked]) -> Option<&'static str> {
+    let mut runs = checks.iter().flat_map(|check| &check.runs);
+    runs.any(|run| run.debug_build).then_some(debug_build::WARNING)
+}
+
 /// The verdict, and a line for each check with its reasons.
 pub(crate) fn text(checks: &[Checked]) -> String {
     let mut text = format!("{}\n", headline(checks));
     for program in programs(checks) {
         let _ = writeln!(text, "program under test: {program}");
     }
+    text.extend(debug_warning(checks).map(|warning| wrapped(warning, "", "")));
     text.push('\n');
     for check in checks {
         let _ = writeln!(text, "{:<8} {}", word(check.outcome), shown(&check.name));
@@ -93,6 +101,7 @@ pub(crate) fn markdown(checks: &[Checked]) -> String {
         let (name, word) = (cell(&check.name), word(check.outcome));
         let _ = writeln!(text, "| {name} | {word} | {} |", reasons.join("<br>"));
     }
+    text.extend(debug_warning(checks).map(|warning| format!("\n{warning}\n")));
     text
 }
 
@@ -120,6 +129,7 @@ pub(crate) fn page(checks: &[Checked], how: &str, out: &Path) -> String {
                 h2 { "Runs" }
                 @for check in checks { h3 { (shown(&check.name)) } (runs(check)) }
                 p.note { "Times are in ms. Latencies are of operations during the storm." }
+                @if let Some(warning) = debug_warning(checks) { p.note { (warning) } }
             }
         }
     };

@@ -14,7 +14,7 @@ use crate::report::page::{cells, table};
 use crate::report::serve::FILES as SERVED;
 use crate::report::summary::Summary;
 use crate::report::words::{count, millis, percent, seconds, shortened};
-use crate::report::{Material, Report};
+use crate::report::{Material, Report, debug_build};
 use crate::results::RunFolder;
 
 /// Lines of evidence under a rule, and faults and files that are listed.
@@ -121,7 +121,10 @@ pub(super) fn latency(summary: &Summary<'_>) -> Markup {
     });
     let titles =
         ["operation", "phase", "p50, ms", "p95", "p99", "p99.9", "ok", "failed", "unknown"];
-    table(titles, rows)
+    html! {
+        (table(titles, rows))
+        @if summary.debug_build { p.note { (debug_build::WARNING) } }
+    }
 }
 
 /// Notes, what was run and how, and where to look further.

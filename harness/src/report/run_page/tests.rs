@@ -44,6 +44,15 @@ fn a_valid_run_says_what_was_proved_and_on_how_much() {
 }
 
 #[test]
+fn the_page_of_a_debug_build_warns_about_its_latencies() {
+    let mut story = Story::good();
+    assert!(!page(&story).html.contains("debug build"));
+    story.header["debug_build"] = json!(true);
+    assert!(page(&story).html.contains("debug build"));
+    assert_eq!(told(&story).1["debug_build"], true);
+}
+
+#[test]
 fn a_violation_is_told_with_its_time_and_its_fault() {
     let mut story = Story::good();
     story.stale_read("k3");

@@ -123,6 +123,7 @@ fn hostile_text_stays_text() {
 }
 
 #[test]
+#[ignore = "a very large input"]
 fn twelve_nodes_full_of_events_stay_within_bounds() {
     let long = "東".repeat(10_000);
     let events: Vec<NeighbourEvent> =

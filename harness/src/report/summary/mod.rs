@@ -24,7 +24,7 @@ use super::numbers::{FaultRow, LatencyRow, Outcomes};
 use super::numbers_text::target;
 use super::page::sentence;
 use super::witness::{Clash, clash};
-use super::{Material, Report};
+use super::{Material, Report, debug_build};
 use crate::codec;
 use crate::plan::Plan;
 
@@ -69,6 +69,9 @@ pub(super) struct Summary<'a> {
     pub(super) outcomes: &'a Outcomes,
     pub(super) faults: &'a [FaultRow],
     pub(super) latency: &'a [LatencyRow],
+    /// Whether an unoptimised build measured the latencies.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) debug_build: bool,
     /// What is broken, on the time axis.
     #[serde(skip)]
     pub(super) broken: Vec<Broken>,
@@ -138,6 +141,7 @@ impl<'a> Summary<'a> {
             outcomes: &report.numbers.outcomes,
             faults: &report.numbers.faults,
             latency: &report.numbers.latency,
+            debug_build: debug_build::recorded(report.header.as_ref()),
             broken,
         }
     }

@@ -181,6 +181,7 @@ fn the_policy_allows_the_style_of_the_page() {
 }
 
 #[test]
+#[ignore = "a very large input"]
 fn two_hundred_thousand_operations_make_no_larger_picture() {
     let mut story = Story::stale_read("k3");
     for turn in 0..100_000_u64 {

@@ -20,6 +20,7 @@ use crate::campaign::compare::{
     Beside, Cell, Choice, Measured, Moved, POINTS_MIN, Played, Relation, Scaling, Span, after_write,
 };
 use crate::codec;
+use crate::report::debug_build;
 use crate::report::table::Table;
 use crate::report::words::{COLUMNS, plural, shown, wrapped};
 
@@ -34,6 +35,14 @@ pub(crate) struct Report<'a> {
     pub(crate) how: &'a str,
     /// The folder of the page.
     pub(crate) out: &'a Path,
+}
+
+impl Report<'_> {
+    /// The warning to show if a debug build made any of the runs.
+    fn debug_warning(&self) -> Option<&'static str> {
+        let mut runs = self.played.cells.iter().flat_map(|cell| &cell.runs);
+        runs.any(|run| run.debug_build).then_some(debug_build::WARNING)
+    }
 }
 
 /// All figures, for other programs.
@@ -88,6 +97,7 @@ pub(crate) fn text(report: &Report<'_>) -> String {
     text.push_str("  equal: ms from the last heal until all replicas were equal\n");
     report.played.scaling.iter().for_each(|scaling| add_scaling(&mut text, scaling));
     add_marks(&mut text, report);
+    text.extend(report.debug_warning().map(|warning| format!("\n{}", wrapped(warning, "", ""))));
     text
 }
 

@@ -58,6 +58,7 @@ pub(crate) fn page(report: &Report<'_>) -> String {
         main {
             p.crumb { b { "squall" } span { "compare" } span { (report.how) } }
             (head(report))
+            @if let Some(warning) = report.debug_warning() { p.note { (warning) } }
             nav { @for (title, id, _) in &sections { a href=(format!("#{id}")) { (title) } } }
             @for (title, id, body) in &sections { section id=(id) { h2 { (title) } (body) } }
             p.note { "The same figures stand in compare.csv and compare.json beside this page." }

@@ -1,0 +1,16 @@
+//! The warning for timings that an unoptimised build of Squall has measured.
+
+use squall_checker::history::mark::Header;
+
+/// The header field that a debug build sets to `true`. It describes the program that made the run,
+/// so the warning does not depend on the program that checks the run later.
+pub(crate) const FIELD: &str = "debug_build";
+
+/// Shown next to latencies and throughput.
+pub(crate) const WARNING: &str =
+    "Measured by a debug build: latencies and throughput are worse than with `--release`.";
+
+/// Whether a debug build recorded the history with this header.
+pub(crate) fn recorded(header: Option<&Header>) -> bool {
+    header.and_then(|header| header.extra.get(FIELD)).is_some_and(|value| value == true)
+}
