@@ -41,7 +41,7 @@ const LAST_TO_GO: &str = "0";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Burnt {
-    /// Whether the group was throttled, if it has a limit; that it was not, if it has none.
+    /// With a limit: whether the group was throttled. Without: whether no quota was enforced.
     pub ok: bool,
     /// The limit, in percent of one processor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -128,6 +128,7 @@ pub fn prove_cpu(
     let began = Instant::now();
     loop {
         let (before, start) = (group.times_throttled()?, Instant::now());
+        let periods_before = group.enforced_periods()?;
         let said = burner()
             .stdin(Stdio::null())
             .stderr(Stdio::inherit())
@@ -138,7 +139,11 @@ pub fn prove_cpu(
             Error::Unusable(format!("a burner ended with {} and no figure", said.status))
         })?;
         let throttled = group.times_throttled()?.saturating_sub(before);
-        let ok = (throttled > 0) == percent.is_some();
+        let ok = match percent {
+            Some(_) => throttled > 0,
+            // A stalled burner is not throttled even under a quota, but its periods are counted.
+            None => throttled == 0 && group.enforced_periods()? == periods_before,
+        };
         if ok || began.elapsed() >= bound {
             return Ok(Burnt { ok, percent, throttled, cpu_us, wall_us: us(start.elapsed()) });
         }

@@ -75,6 +75,13 @@ impl NodeGroup {
         column(&folder.path, "cpu.stat", "nr_throttled")
     }
 
+    /// How many periods the kernel has enforced a quota in. The count grows whenever a group with a
+    /// quota is active, however little CPU time it gets.
+    pub(super) fn enforced_periods(&self) -> Result<u64> {
+        let folder = self.folder(Controller::Cpu)?;
+        column(&folder.path, "cpu.stat", "nr_periods")
+    }
+
     /// Limits memory to what is used now and so much more, or no more. Returns the limit, in bytes.
     ///
     /// # Errors
