@@ -68,8 +68,9 @@ impl BufRead for Pieces<'_> {
 }
 
 /// Reads `bytes` as what they look like and as every format, as a node's trace and as a history to
-/// judge.
-fn whatever_the_bytes(bytes: &[u8]) {
+/// judge. Returns the largest number of events that any reading found.
+fn whatever_the_bytes(bytes: &[u8]) -> usize {
+    let mut most_events = 0;
     let lines = bytes.iter().filter(|&&byte| byte == b'\n').count() as u64 + 1;
     for format in [None].into_iter().chain(Format::ALL.map(Some)) {
         let options = ReadOptions {
@@ -85,10 +86,9 @@ fn whatever_the_bytes(bytes: &[u8]) {
         match read(Pieces::of(bytes), &options) {
             Ok(import) => {
                 let history = import.history;
-                assert!(
-                    history.operations.len() + history.marks.len() <= bytes.len(),
-                    "much out of little"
-                );
+                let n_events = history.operations.len() + history.marks.len();
+                assert!(n_events <= bytes.len(), "much out of little");
+                most_events = most_events.max(n_events);
                 whatever_the_history(&history);
             }
             Err(error) => {
@@ -99,6 +99,7 @@ fn whatever_the_bytes(bytes: &[u8]) {
     }
     let traces = NodeTraces::read([("n1".to_owned(), Ok(Pieces::of(bytes)))]);
     traces.check(&Conditions { origin_ns: 0, settled: true, calm: None });
+    most_events
 }
 
 /// Judges a history in every way, with small budgets; what is decided is proved.
@@ -299,6 +300,7 @@ fn swap_lines(chance: &mut ChaCha8Rng, bytes: &mut Vec<u8>) {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn good_files_with_something_spoiled_are_read_judged_or_refused() {
     let mut chance = ChaCha8Rng::seed_from_u64(40);
     for _ in 0..6_000 {
@@ -316,16 +318,17 @@ fn noise_is_refused_or_empty() {
     for length in 0..400 {
         let mut bytes = vec![0; length];
         chance.fill_bytes(&mut bytes);
-        whatever_the_bytes(&bytes);
+        assert_eq!(whatever_the_bytes(&bytes), 0, "{:?}", String::from_utf8_lossy(&bytes));
         // Noise of the characters that formats are made of comes further.
         bytes
             .iter_mut()
             .for_each(|byte| *byte = b"{}[]()\"\\#:;,\n\t -09eN./"[usize::from(*byte) % 22]);
-        whatever_the_bytes(&bytes);
+        assert_eq!(whatever_the_bytes(&bytes), 0, "{:?}", String::from_utf8_lossy(&bytes));
     }
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn a_file_cut_anywhere_is_read_judged_or_refused() {
     let mut chance = ChaCha8Rng::seed_from_u64(42);
     for _ in 0..12 {

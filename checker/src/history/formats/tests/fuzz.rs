@@ -9,8 +9,9 @@ use crate::history::formats::{Chunking, EdnValue, Format, Independent, ReadOptio
 use crate::history::testing::rounds;
 
 /// Reads `bytes` as every format and as what they look like. It must neither panic nor hang, and an
-/// error is about a line that exists.
-fn whatever_the_bytes(bytes: &[u8]) {
+/// error is about a line that exists. Returns the number of events of each reading that succeeded.
+fn whatever_the_bytes(bytes: &[u8]) -> Vec<(Option<Format>, usize)> {
+    let mut accepted = Vec::new();
     let lines = bytes.iter().filter(|byte| matches!(byte, b'\n' | b'\r')).count() as u64 + 1;
     let guessed = std::iter::once(None);
     for format in guessed.chain(Format::ALL.map(Some)) {
@@ -25,9 +26,9 @@ fn whatever_the_bytes(bytes: &[u8]) {
             match read(bytes, &options) {
                 Ok(import) => {
                     // No reader may make much out of little.
-                    assert!(
-                        import.history.operations.len() + import.history.marks.len() <= bytes.len()
-                    );
+                    let n_events = import.history.operations.len() + import.history.marks.len();
+                    assert!(n_events <= bytes.len());
+                    accepted.push((format, n_events));
                     write_edn(&import.history, &ExportOptions::default(), &mut std::io::sink())
                         .unwrap();
                 }
@@ -42,6 +43,14 @@ fn whatever_the_bytes(bytes: &[u8]) {
             }
         }
     }
+    accepted
+}
+
+#[track_caller]
+fn assert_refused_or_empty(bytes: &[u8]) {
+    let accepted = whatever_the_bytes(bytes);
+    let start = String::from_utf8_lossy(&bytes[..bytes.len().min(200)]);
+    assert!(accepted.iter().all(|(_, n_events)| *n_events == 0), "{accepted:?} of {start:?}");
 }
 
 const SEEDS: [&str; 6] = [
@@ -87,7 +96,7 @@ fn noise_is_refused_or_empty() {
     for length in 0..200 {
         let mut bytes = vec![0; length];
         chance.fill_bytes(&mut bytes);
-        whatever_the_bytes(&bytes);
+        assert_refused_or_empty(&bytes);
     }
 }
 
@@ -96,15 +105,34 @@ fn deep_nesting_of_any_kind_is_refused_at_once() {
     for opener in
         ["[", "(", "{", "#{", "#_ ", "^", "#a ", "#^", "#:a{", "{:value [", "\"\\", "##", "#'"]
     {
-        whatever_the_bytes(opener.repeat(200_000).as_bytes());
-        whatever_the_bytes(
+        assert_refused_or_empty(opener.repeat(200_000).as_bytes());
+        assert_refused_or_empty(
             ("{:process 0 :type :invoke :f :write :value ".to_owned() + &opener.repeat(2_000))
                 .as_bytes(),
         );
         let closed = "[".repeat(45) + "1" + &"]".repeat(45);
-        whatever_the_bytes(
+        assert_refused_or_empty(
             format!("{{:process 0 :type :invoke :f :write :value {opener}{closed}").as_bytes(),
         );
+    }
+    // These are complete operations, so their depth is the only reason to refuse them.
+    for (opener, closer) in [
+        ("[", "]"),
+        ("(", ")"),
+        ("#{", "}"),
+        ("{:a ", "}"),
+        ("#a ", ""),
+        ("^:a ", ""),
+        ("#_ ", " 1"),
+    ] {
+        let nested = |depth: usize| {
+            let value = opener.repeat(depth) + "1" + &closer.repeat(depth);
+            let line = format!("{{:process 0 :type :invoke :f :write :value 1 :extra {value}}}\n");
+            read(line.as_bytes(), &ReadOptions::default()).map(|it| it.history.operations.len())
+        };
+        assert_eq!(nested(3).map_err(|error| error.to_string()), Ok(1), "{opener}");
+        let error = nested(100).expect_err(opener).to_string();
+        assert!(error.contains("nested deeper than"), "{opener}: {error}");
     }
     let pairs = "[[".repeat(22) + "1 2" + &"] 1]".repeat(22);
     whatever_the_bytes(format!("{{:process 0 :type :invoke :f :write :value {pairs}}}").as_bytes());
