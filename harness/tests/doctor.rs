@@ -10,10 +10,16 @@
     reason = "a test program without libtest, which clippy cannot know"
 )]
 
+#[path = "common/requirements.rs"]
+#[allow(dead_code, unreachable_pub, reason = "shared with other test programs")]
+mod requirements;
+
 use std::collections::BTreeSet;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
+use libtest_mimic::{Arguments, Trial};
+use requirements::skip;
 use squall::doctor::{Feature, Finding, Options, Report, examine, render, run_probe};
 
 fn main() -> ExitCode {
@@ -42,14 +48,12 @@ fn main() -> ExitCode {
             println!("{}", serde_json::to_string(&examine(&Options::default())).unwrap());
         }
         ["__render"] => print!("{}", render(&examine(&Options::default()))),
-        _ => run_tests(&words),
+        _ => return run_tests(),
     }
     ExitCode::SUCCESS
 }
 
-/// Runs the tests whose names contain one of the words (as libtest does), or all.
-fn run_tests(words: &[&str]) {
-    let filters: Vec<&str> = words.iter().copied().filter(|word| !word.starts_with('-')).collect();
+fn run_tests() -> ExitCode {
     let tests: [(&str, fn()); 10] = [
         ("a_killed_examination_leaves_nothing_behind", a_killed_examination_leaves_nothing_behind),
         (
@@ -80,12 +84,15 @@ fn run_tests(words: &[&str]) {
         ),
         ("without_iptables_the_main_job_still_runs", without_iptables_the_main_job_still_runs),
     ];
-    for (name, test) in tests {
-        if filters.is_empty() || filters.iter().any(|filter| name.contains(filter)) {
+    let trials = tests.map(|(name, test)| {
+        Trial::test(name, move || {
             test();
-            println!("test {name} ... ok");
-        }
-    }
+            Ok(())
+        })
+    });
+    // One at a time, because some tests look for the processes that a probe has left.
+    let arguments = Arguments { test_threads: Some(1), ..Arguments::from_args() };
+    libtest_mimic::run(&arguments, trials.into()).exit_code()
 }
 
 fn examines_this_machine_and_leaves_nothing_behind() {
@@ -280,11 +287,6 @@ fn report_of(command: &mut Command) -> Option<Report> {
             None
         }
     }
-}
-
-fn skip(reason: &str) {
-    assert!(std::env::var("CI").as_deref() != Ok("true"), "cannot run in CI: {reason}");
-    println!("skipped: {reason}");
 }
 
 fn refused(report: &Report, mechanism: Feature) -> &Finding {

@@ -90,6 +90,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "indicatif",
             "insta",
             "libc",
+            "libtest-mimic",
             "litemap",
             "maud",
             "nix",
@@ -355,6 +356,25 @@ fn every_source_file_says_first_what_it_is() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// `.ci/run` leaves out the nightly tests with `--skip NAME`, which also matches longer names.
+#[test]
+fn skipping_a_nightly_test_skips_no_other_test() {
+    let (mut nightly, mut others) = (Vec::new(), Vec::new());
+    for path in files(&root(), "rs") {
+        let text = read(&path);
+        for (attribute, line) in text.lines().zip(text.lines().skip(1)) {
+            let Some(reason) = attribute.trim_start().strip_prefix("#[ignore = ") else { continue };
+            let name = line.split_once("fn ").and_then(|(_, rest)| rest.split_once('('));
+            let (name, _) = name.expect("`#[ignore]` is the last attribute of a test");
+            let list = if reason.starts_with("\"nightly:") { &mut nightly } else { &mut others };
+            list.push(name.to_owned());
+        }
+    }
+    assert!(!nightly.is_empty() && !others.is_empty(), "the test must see ignored tests");
+    others.retain(|name| nightly.iter().any(|skipped| name.contains(skipped)));
+    assert!(others.is_empty(), "CI would skip these, too: {others:?}");
 }
 
 #[test]

@@ -1,19 +1,20 @@
 //! The zoo: bugs that were found in other people's stores, planted into ours to see whether the
 //! harness finds them.
 //!
-//! Each is one small patch to the true code path: `if self.planted.has(Bug::…)`. Without the cargo
-//! feature `bugs` that is the constant false, so a released binary holds none of them; with it,
-//! `--bug ID` switches one on. The catalogue itself stands in every build, so that every build can
-//! say what there is. A documented setting (R + W <= N, wall-clock versions, no write-back) is not
-//! a bug.
+//! Each is one small patch to the true code path: `if self.planted.has(Bug::…)`. In a release build
+//! that is the constant false, so a released binary holds none of them. In a debug build, or with
+//! the cargo feature `bugs`, `--bug ID` switches one on. Every build has the catalogue, so that it
+//! can list them. A documented setting (R + W <= N, wall-clock versions, no write-back) is not a
+//! bug.
 //!
 //! Sources: the column of the same name; the numbers are those of the catalogue that the project
 //! began with, so gaps are intended.
 
 use serde::{Deserialize, Serialize};
 
-/// Whether planted bugs are part of this build.
-pub const COMPILED: bool = cfg!(feature = "bugs");
+/// Whether planted bugs are part of this build. Debug builds always have them, so that `cargo run`
+/// and `cargo test` share one build.
+pub const COMPILED: bool = cfg!(any(feature = "bugs", debug_assertions));
 
 /// Which store a bug is planted into.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
