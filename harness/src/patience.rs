@@ -21,7 +21,7 @@ pub(crate) async fn within<T>(limit: &Patience, work: impl Future<Output = T>) -
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use super::*;
 
@@ -29,8 +29,7 @@ mod tests {
     async fn work_that_never_ends_is_given_up_and_other_work_is_not() {
         let limit = Patience::new(Duration::from_millis(20));
         assert_eq!(within(&limit, async { 7 }).await, Some(7));
-        let began = Instant::now();
         assert_eq!(within(&limit, std::future::pending::<()>()).await, None);
-        assert!(began.elapsed() < Duration::from_secs(5));
+        assert!(limit.is_over());
     }
 }

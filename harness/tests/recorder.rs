@@ -4,6 +4,10 @@
 //! Both need a process of their own. It is this test program again, told by its environment where
 //! to record.
 
+#[path = "common/requirements.rs"]
+#[allow(dead_code, unreachable_pub, reason = "shared with other test programs")]
+mod requirements;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,6 +31,7 @@ fn history_in(folder: &Path) -> PathBuf {
 
 /// Four clients of one register, for ever; ends when nothing can be recorded any more.
 #[test]
+#[ignore = "the entry point of a child process of other tests"]
 fn a_child_records_until_it_cannot() {
     let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else {
         return;
@@ -111,7 +116,7 @@ fn check_prefix(folder: &Path) {
 /// This test program, as the recording child.
 fn child() -> Command {
     let mut child = Command::new(std::env::current_exe().expect("a running program has a path"));
-    child.args(["--exact", CHILD, "--nocapture"]);
+    child.args(["--ignored", "--exact", CHILD, "--nocapture"]);
     child
 }
 
@@ -158,7 +163,6 @@ fn a_full_disk_ends_the_load_and_leaves_a_prefix() {
 }
 
 /// `unshare` with a mount namespace of its own, if this machine lets us have one.
-#[allow(clippy::print_stderr, reason = "a skipped test says so in one line")]
 fn mount_namespace() -> Option<Command> {
     for flags in [&["--user", "--map-root-user", "--mount"][..], &["--mount"]] {
         let tried = Command::new("unshare").args(flags).arg("true").output();
@@ -168,10 +172,6 @@ fn mount_namespace() -> Option<Command> {
             return Some(unshare);
         }
     }
-    assert!(
-        std::env::var_os("CI").is_none_or(|ci| ci != "true"),
-        "CI must be able to mount a small disk"
-    );
-    eprintln!("skipped: `unshare` gives no mount namespace here, so no small disk can be mounted");
+    requirements::skip("`unshare` gives no mount namespace, so no small disk can be mounted");
     None
 }

@@ -113,6 +113,8 @@ fn waited_ns(counts: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
     use super::*;
 
     #[test]
@@ -142,15 +144,21 @@ mod tests {
 
     #[test]
     fn threads_that_wait_for_a_processor_make_a_limit_longer() {
-        let limit = Patience::new(Duration::from_millis(100));
+        let bound = Duration::from_secs(10);
+        let mut limit = Patience::new(bound);
+        limit.began -= bound;
         let n = std::thread::available_parallelism().map_or(1, usize::from) * 6;
-        let until = Instant::now() + Duration::from_millis(700);
-        let spin = || while Instant::now() < until {};
+        let is_extended = AtomicBool::new(false);
+        let goes_on =
+            || !is_extended.load(Ordering::Relaxed) && limit.began.elapsed() < at_most(bound);
         std::thread::scope(|scope| {
-            (0..n).for_each(|_| drop(scope.spawn(spin)));
-            std::thread::sleep(Duration::from_millis(150));
-            assert!(!limit.is_over(), "{limit:?}");
+            (0..n).for_each(|_| drop(scope.spawn(|| while goes_on() {})));
+            while goes_on() {
+                is_extended.store(!limit.is_over(), Ordering::Relaxed);
+            }
         });
-        assert!(limit.is_over(), "at five times its length");
+        assert!(is_extended.into_inner(), "{limit:?}");
+        limit.began -= at_most(bound) - bound;
+        assert!(limit.is_over(), "no limit grows without end");
     }
 }

@@ -50,6 +50,7 @@ fn balanced_star(test: &str, body: impl FnOnce(&Star, &Balancer, &BalancerProbe)
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn connections_that_are_over_give_their_ports_back() {
     balanced("connections_that_are_over_give_their_ports_back", |_, probe| {
         // More than there are ports, of all three nodes together.
@@ -61,6 +62,7 @@ fn connections_that_are_over_give_their_ports_back() {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn connections_go_to_every_node_in_turn() {
     balanced("connections_go_to_every_node_in_turn", |_, probe| {
         assert_eq!(probe.spread(9, BOUND).unwrap(), 3);
@@ -68,6 +70,7 @@ fn connections_go_to_every_node_in_turn() {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn clients_reach_the_nodes_that_serve_and_no_others() {
     let test = "clients_reach_the_nodes_that_serve_and_no_others";
     balanced_star(test, |star, balancer, _| {
@@ -108,6 +111,7 @@ fn clients_reach_the_nodes_that_serve_and_no_others() {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn a_flush_resets_what_stands_and_lets_new_connections_through() {
     balanced("a_flush_resets_what_stands_and_lets_new_connections_through", |balancer, probe| {
         let flushed = BalancerTrouble { flushes: 1, ..WELL };
@@ -126,6 +130,7 @@ fn a_flush_resets_what_stands_and_lets_new_connections_through() {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn without_ports_what_stands_goes_on_and_nothing_new_is_let_through_until_it_is_healed() {
     let test =
         "without_ports_what_stands_goes_on_and_nothing_new_is_let_through_until_it_is_healed";
@@ -148,6 +153,7 @@ fn without_ports_what_stands_goes_on_and_nothing_new_is_let_through_until_it_is_
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn a_flush_under_exhaustion_leaves_the_ports_used_up() {
     balanced("a_flush_under_exhaustion_leaves_the_ports_used_up", |balancer, probe| {
         let none_left = BalancerTrouble { no_ports: true, ..WELL };
@@ -159,6 +165,7 @@ fn a_flush_under_exhaustion_leaves_the_ports_used_up() {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn a_port_that_comes_back_is_used_up_again() {
     balanced("a_port_that_comes_back_is_used_up_again", |balancer, probe| {
         let none_left = BalancerTrouble { no_ports: true, ..WELL };
@@ -175,6 +182,7 @@ fn a_port_that_comes_back_is_used_up_again() {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn a_probe_does_not_believe_in_what_was_not_done() {
     balanced("a_probe_does_not_believe_in_what_was_not_done", |_, probe| {
         const SHORT: Duration = Duration::from_millis(400);
@@ -189,6 +197,7 @@ fn a_probe_does_not_believe_in_what_was_not_done() {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn a_probe_does_not_believe_in_a_heal_that_was_not_done() {
     // Where no connection was before: its port would come back.
     balanced("a_probe_does_not_believe_in_a_heal_that_was_not_done", |balancer, probe| {
@@ -209,6 +218,7 @@ fn cut_off(star: &Star, n: usize) -> Links {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn the_one_node_that_no_other_fault_cuts_off_is_enough_for_a_proof() {
     balanced_star(
         "the_one_node_that_no_other_fault_cuts_off_is_enough_for_a_proof",
@@ -234,6 +244,7 @@ fn the_one_node_that_no_other_fault_cuts_off_is_enough_for_a_proof() {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn where_every_node_is_cut_off_the_flow_table_says_whether_ports_are_used_up() {
     balanced_star(
         "where_every_node_is_cut_off_the_flow_table_says_whether_ports_are_used_up",
@@ -251,6 +262,7 @@ fn where_every_node_is_cut_off_the_flow_table_says_whether_ports_are_used_up() {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn ports_that_standing_connections_give_back_are_used_up_again_before_anybody_gets_them() {
     balanced(
         "ports_that_standing_connections_give_back_are_used_up_again_before_anybody_gets_them",
@@ -286,6 +298,7 @@ fn ports_that_standing_connections_give_back_are_used_up_again_before_anybody_ge
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn a_fault_whose_used_up_ports_were_all_free_is_seen_to_have_ceased() {
     balanced_star(
         "a_fault_whose_used_up_ports_were_all_free_is_seen_to_have_ceased",

@@ -22,7 +22,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::WaitStatus;
 use reader::{BOUND, Reader, ns_of, true_ns};
 use squall_nemeses::clock::{Page, Past, Skew, Strobe, count_past, spawn};
-use support::skip;
+use support::requirements::missing;
 
 const READER: &str = "SQUALL_CLOCK_READER";
 const HOUR_NS: i64 = 3_600_000_000_000;
@@ -31,12 +31,13 @@ const HOUR_NS: i64 = 3_600_000_000_000;
 fn rust_reader() -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
-        .args(["--exact", "is_a_reader_when_it_is_asked_to_be_one", "--nocapture"])
+        .args(["--ignored", "--exact", "is_a_reader_when_it_is_asked_to_be_one", "--nocapture"])
         .env(READER, "1");
     command
 }
 
 #[test]
+#[ignore = "the entry point of a child process of other tests"]
 fn is_a_reader_when_it_is_asked_to_be_one() {
     if std::env::var_os(READER).is_none() {
         return;
@@ -110,24 +111,26 @@ fn moves_the_clock_of_a_rust_program_and_puts_it_right() {
 }
 
 #[test]
+#[ignore = "needs a C compiler"]
 fn moves_every_clock_of_a_c_program_that_shows_the_time_of_day() {
     let test = "moves_every_clock_of_a_c_program_that_shows_the_time_of_day";
     for extra in [&[][..], &["-static"]] {
         let fixture = fixture();
         match compile_c(fixture.folder.path(), extra) {
             Ok(program) => check_program(Command::new(program), &["real", "day", "time", "coarse"]),
-            Err(why) => skip(test, &why),
+            Err(why) => missing(test, &why),
         }
     }
 }
 
 #[test]
+#[ignore = "needs a C compiler"]
 fn tai_goes_with_the_wall_clock_and_raw_system_calls_do_not() {
     let test = "tai_goes_with_the_wall_clock_and_raw_system_calls_do_not";
     let mut fixture = fixture();
     let program = match compile_c(fixture.folder.path(), &[]) {
         Ok(program) => program,
-        Err(why) => return skip(test, &why),
+        Err(why) => return missing(test, &why),
     };
     let mut reader = Reader::start(Command::new(program), &fixture.page);
     let tai_offset =
@@ -149,7 +152,7 @@ fn compile_c(folder: &Path, extra: &[&str]) -> Result<PathBuf, String> {
         .args(extra)
         .arg(source("reader.c"))
         .output()
-        .map_err(|error| format!("no C compiler: {error}"))?;
+        .map_err(|error| format!("no gcc: {error}"))?;
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     Ok(program)
 }
@@ -159,6 +162,7 @@ fn source(name: &str) -> PathBuf {
 }
 
 #[test]
+#[ignore = "needs Go"]
 fn moves_the_clock_of_a_static_go_program() {
     let fixture = fixture();
     let program = fixture.folder.path().join("reader");
@@ -172,16 +176,22 @@ fn moves_the_clock_of_a_static_go_program() {
             assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
             check_program(Command::new(program), &["real"]);
         }
-        Err(error) => skip("moves_the_clock_of_a_static_go_program", &format!("no Go: {error}")),
+        Err(error) => {
+            missing("moves_the_clock_of_a_static_go_program", &format!("no golang-go: {error}"))
+        }
     }
+}
+
+/// The interpreter itself: `python3` in `PATH` may be a script that starts it.
+fn python() -> Command {
+    let asked = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output();
+    let path = asked.expect("the tests need `python3` in PATH").stdout;
+    Command::new(String::from_utf8(path).unwrap().trim_end())
 }
 
 #[test]
 fn moves_the_clock_of_a_python_program() {
-    let mut python = Command::new("/usr/bin/python3");
-    if !Path::new("/usr/bin/python3").exists() {
-        return skip("moves_the_clock_of_a_python_program", "no /usr/bin/python3");
-    }
+    let mut python = python();
     python.arg(source("reader.py"));
     check_program(python, &["real"]);
 }
@@ -238,13 +248,7 @@ fn no_reader_sees_half_of_a_change() {
 fn a_forked_child_has_the_clock_of_its_parent_and_the_host_its_own() {
     let mut fixture = fixture();
     fixture.page.set(&jump(30 * 24)).unwrap();
-    let mut python = Command::new("/usr/bin/python3");
-    if !Path::new("/usr/bin/python3").exists() {
-        return skip(
-            "a_forked_child_has_the_clock_of_its_parent_and_the_host_its_own",
-            "no /usr/bin/python3",
-        );
-    }
+    let mut python = python();
     python.args([
         "-c",
         "import os,sys\nif os.fork()==0: exec(open(sys.argv[1]).read())\nelse: os.wait()",
@@ -377,6 +381,7 @@ fn watch(page: &Path, program: &str, arguments: &[&str]) -> Past {
 }
 
 #[test]
+#[ignore = "needs a C compiler"]
 fn tells_who_reads_the_clock_past_the_vdso() {
     let test = "tells_who_reads_the_clock_past_the_vdso";
     support::inside(test, || {
@@ -397,7 +402,7 @@ fn tells_who_reads_the_clock_past_the_vdso() {
             Ok(built) => {
                 assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr))
             }
-            Err(error) => return skip(test, &format!("no C compiler: {error}")),
+            Err(error) => return missing(test, &format!("no gcc: {error}")),
         }
         let program = program.to_str().unwrap();
         let past = watch(fixture.page.path(), program, &["past"]);

@@ -25,7 +25,8 @@ use squall_nemeses::limits::load::{self, exhaust, prove_cpu};
 use squall_nemeses::limits::{Controller, Groups, NodeGroup, Version};
 use squall_nemeses::process::processes_of;
 use support::redis::{Client, Redis, prepare};
-use support::{inside, skip, uml};
+use support::requirements::{missing, report_skip};
+use support::{inside, uml};
 
 /// Long enough for a loaded machine.
 const BOUND: Duration = Duration::from_secs(10);
@@ -110,7 +111,7 @@ impl Grouped {
         let groups = Groups::create(test).unwrap();
         if !groups.refused.is_empty() {
             assert!(!only_v2(), "{:?}", groups.refused);
-            println!("skipped {test} on this host, not in User Mode Linux: {:?}", groups.refused);
+            report_skip(test, &format!("this host gives us no cgroups: {:?}", groups.refused));
             groups.remove(BOUND).unwrap();
             return None;
         }
@@ -135,7 +136,12 @@ impl Grouped {
         command
             .args(["-c", "exec \"$@\" 2>&1 >/dev/null", "sh"])
             .arg(std::env::current_exe().unwrap());
-        command.args(["--exact", "works_in_a_group_when_it_is_asked_to", "--nocapture"]);
+        command.args([
+            "--ignored",
+            "--exact",
+            "works_in_a_group_when_it_is_asked_to",
+            "--nocapture",
+        ]);
         let doors = self.node.doors();
         let doors: Vec<&str> = doors.iter().map(|door| door.to_str().unwrap()).collect();
         command.env(WORK, format!("{work} {}", doors.join(" ")));
@@ -154,6 +160,7 @@ fn only_v2() -> bool {
 }
 
 #[test]
+#[ignore = "the entry point of a child process of other tests"]
 fn works_in_a_group_when_it_is_asked_to() {
     let Ok(work) = std::env::var(WORK) else { return };
     let mut words = work.split(' ');
@@ -164,11 +171,31 @@ fn works_in_a_group_when_it_is_asked_to() {
     }
 }
 
+/// A burner that gets no CPU time is not throttled, whether or not its group has a quota.
+#[test]
+fn a_stalled_burner_does_not_prove_that_a_quota_is_gone() {
+    let Some(group) = Grouped::new("a_stalled_burner_does_not_prove_that_a_quota_is_gone") else {
+        return;
+    };
+    let stalled = || {
+        let mut shell = Command::new("/bin/sh");
+        let script = "for file; do echo 0 > \"$file\"; done; sleep 0.3; echo 0";
+        shell.args(["-c", script, "sh"]).args(group.node.doors());
+        shell
+    };
+    let seems_healed = || prove_cpu(&group.node, None, stalled, Duration::ZERO).unwrap().ok;
+    group.node.limit_cpu(Some(20)).unwrap();
+    assert!(!seems_healed());
+    assert!(prove_cpu(&group.node, Some(20), || group.worker("burn"), BOUND).unwrap().ok);
+    group.node.limit_cpu(None).unwrap();
+    assert!(seems_healed());
+}
+
 fn redis(test: &str, data: &tempfile::TempDir) -> Option<Redis> {
     match prepare(data.path(), &[]) {
         Ok(prepared) => Some(prepared.start()),
         Err(why) => {
-            skip(test, &why);
+            missing(test, &why);
             None
         }
     }
@@ -190,6 +217,7 @@ fn count(client: &mut Client) -> (Duration, Duration) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn redis_gets_its_quota_of_processor_time_and_all_of_it_after_the_heal() {
     let test = "redis_gets_its_quota_of_processor_time_and_all_of_it_after_the_heal";
     let data = tempfile::tempdir().unwrap();
@@ -212,8 +240,7 @@ fn redis_gets_its_quota_of_processor_time_and_all_of_it_after_the_heal() {
     assert_eq!(throttled(&mut client).0, 0, "before the fault");
 
     group.node.limit_cpu(Some(20)).unwrap();
-    // A burner that a stall keeps from the processor does not reach its quota.
-    assert!(prove(Some(20)) && (0..3).any(|_| !seems(None)), "the probe tells a quota from none");
+    assert!(prove(Some(20)) && !seems(None), "the probe tells a quota from none");
     let (n, got, took) = throttled(&mut client);
     // In each period of 100 ms it gets 20 ms at most, and a tick more of a kernel that counts in
     // ticks.
@@ -236,6 +263,7 @@ fn fill(redis: &Redis, mebibytes: usize) -> std::io::Result<()> {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_kernel_kills_redis_when_it_takes_more_memory_than_it_may_and_not_after_the_heal() {
     let test =
         "the_kernel_kills_redis_when_it_takes_more_memory_than_it_may_and_not_after_the_heal";
@@ -274,6 +302,7 @@ fn the_kernel_kills_redis_when_it_takes_more_memory_than_it_may_and_not_after_th
 }
 
 #[test]
+#[ignore = "nightly: needs User Mode Linux"]
 fn groups_of_version_2_pass_these_tests() {
     let test = "groups_of_version_2_pass_these_tests";
     if uml::is_init() {
@@ -282,19 +311,13 @@ fn groups_of_version_2_pass_these_tests() {
         mount(Some("cgroup2"), place, Some("cgroup2"), MsFlags::empty(), None::<&str>).unwrap();
         println!("controllers: {}", fs::read_to_string(place.join("cgroup.controllers")).unwrap());
         let mut suite = Command::new(std::env::current_exe().unwrap());
-        suite.args(["--skip", test, "--nocapture", "--test-threads=1"]);
+        suite.args(["--include-ignored", "--skip", test, "--nocapture", "--test-threads=1"]);
         suite.env(ONLY_V2, "1").env("CI", "true").env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
         println!("the suite ended with {}", suite.status().unwrap());
         uml::switch_off();
     }
-    if only_v2() {
-        return println!("these are of version 2 already");
-    }
-    if std::env::var_os("SQUALL_LONG").is_none() {
-        return println!("skipped {test}: it boots another kernel; SQUALL_LONG=1 runs it");
-    }
     let Some(kernel) = uml::kernel() else {
-        return skip(test, "there is no `linux.uml`; install the package `user-mode-linux`");
+        return missing(test, "there is no `linux.uml`; install the package `user-mode-linux`");
     };
     let text = uml::boot(&kernel, test);
     assert!(text.contains("the suite ended with exit status: 0"), "{text}");

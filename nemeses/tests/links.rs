@@ -19,10 +19,14 @@ use squall_nemeses::links::{AddressCuts, BackEnd, Links, detect};
 use squall_nemeses::partition::{self, Cuts};
 use squall_nemeses::probe::Prober;
 use squall_nemeses::program_folders;
+use support::requirements::missing;
 use support::{Star, inside, skip};
 
 /// Long enough for a loaded machine; an idle one needs a few milliseconds.
 const BOUND: Duration = Duration::from_secs(10);
+
+const WITH_PROGRAM: [BackEnd; 2] = [BackEnd::IptablesLegacy, BackEnd::IptablesNft];
+const WITHOUT_PROGRAM: [BackEnd; 2] = [BackEnd::Nftables, BackEnd::PolicyRules];
 
 fn addresses(star: &Star, cuts: &Cuts) -> AddressCuts {
     cuts.iter().map(|(from, to)| (star.address(from), star.address(to))).collect()
@@ -43,7 +47,8 @@ fn open(test: &str, star: &Star, back_end: BackEnd) -> Option<Links> {
     match Links::open(&star.router, Some(back_end), &program_folders()) {
         Ok(links) => Some(links),
         Err(error) => {
-            skip(test, &error.to_string());
+            let report = if WITH_PROGRAM.contains(&back_end) { missing } else { skip };
+            report(test, &error.to_string());
             None
         }
     }
@@ -91,11 +96,13 @@ fn all_pairs(star: &Star) -> Cuts {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn iptables_legacy_cuts_every_shape() {
     cuts_every_shape("iptables_legacy_cuts_every_shape", BackEnd::IptablesLegacy);
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn iptables_nft_cuts_every_shape() {
     cuts_every_shape("iptables_nft_cuts_every_shape", BackEnd::IptablesNft);
 }
@@ -135,7 +142,11 @@ fn leaves_no_gap_between_two_sets(test: &str, back_end: BackEnd) {
                     );
                 }
             });
-            for turn in 1..=100 {
+            let mut turn = 0;
+            let deadline = Instant::now() + BOUND;
+            let is_thin = || n_sent.load(Ordering::Relaxed) <= 1000 && Instant::now() < deadline;
+            while turn < 100 || is_thin() {
+                turn += 1;
                 links.apply(&with_flooded[turn % 2]).unwrap();
             }
             stop.store(true, Ordering::Relaxed);
@@ -152,6 +163,7 @@ fn leaves_no_gap_between_two_sets(test: &str, back_end: BackEnd) {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn iptables_legacy_leaves_no_gap_between_two_sets() {
     leaves_no_gap_between_two_sets(
         "iptables_legacy_leaves_no_gap_between_two_sets",
@@ -160,6 +172,7 @@ fn iptables_legacy_leaves_no_gap_between_two_sets() {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn iptables_nft_leaves_no_gap_between_two_sets() {
     leaves_no_gap_between_two_sets(
         "iptables_nft_leaves_no_gap_between_two_sets",
@@ -180,13 +193,11 @@ fn policy_rules_leave_no_gap_between_two_sets() {
     );
 }
 
-#[test]
-fn an_established_connection_stalls_silently_and_goes_on_after_the_heal() {
-    const NAME: &str = "an_established_connection_stalls_silently_and_goes_on_after_the_heal";
-    inside(NAME, || {
-        for back_end in BackEnd::OF_ROUTER {
+fn stalls_a_connection(test: &str, back_ends: [BackEnd; 2]) {
+    inside(test, || {
+        for back_end in back_ends {
             let star = Star::new(2);
-            let Some(links) = open(NAME, &star, back_end) else { continue };
+            let Some(links) = open(test, &star, back_end) else { continue };
             let listener = star.at("n2", || TcpListener::bind((star.address("n2"), 4000)).unwrap());
             let mut client =
                 star.at("n1", || TcpStream::connect((star.address("n2"), 4000)).unwrap());
@@ -205,6 +216,20 @@ fn an_established_connection_stalls_silently_and_goes_on_after_the_heal() {
             assert_eq!(server.read(&mut [0; 64]).unwrap(), b"during the cut".len(), "{back_end}");
         }
     });
+}
+
+#[test]
+fn an_established_connection_stalls_silently_and_goes_on_after_the_heal() {
+    stalls_a_connection(
+        "an_established_connection_stalls_silently_and_goes_on_after_the_heal",
+        WITHOUT_PROGRAM,
+    );
+}
+
+#[test]
+#[ignore = "needs iptables"]
+fn iptables_stalls_a_connection_silently_until_the_heal() {
+    stalls_a_connection("iptables_stalls_a_connection_silently_until_the_heal", WITH_PROGRAM);
 }
 
 #[test]
@@ -241,15 +266,13 @@ fn takes_the_best_that_works_and_says_why_not_a_better_one() {
     });
 }
 
-#[test]
-fn opening_twice_leaves_one_set_of_rules() {
-    inside("opening_twice_leaves_one_set_of_rules", || {
-        for back_end in BackEnd::OF_ROUTER {
+fn opens_twice(test: &str, back_ends: [BackEnd; 2]) {
+    inside(test, || {
+        for back_end in back_ends {
             let star = Star::new(2);
             let cuts = addresses(&star, &partition::isolate("n1", &star.ids()));
             for _ in 0..2 {
-                let Some(links) = open("opening_twice_leaves_one_set_of_rules", &star, back_end)
-                else {
+                let Some(links) = open(test, &star, back_end) else {
                     break;
                 };
                 assert_eq!(
@@ -261,6 +284,17 @@ fn opening_twice_leaves_one_set_of_rules() {
             }
         }
     });
+}
+
+#[test]
+fn opening_twice_leaves_one_set_of_rules() {
+    opens_twice("opening_twice_leaves_one_set_of_rules", WITHOUT_PROGRAM);
+}
+
+#[test]
+#[ignore = "needs iptables"]
+fn opening_iptables_twice_leaves_one_set_of_rules() {
+    opens_twice("opening_iptables_twice_leaves_one_set_of_rules", WITH_PROGRAM);
 }
 
 #[test]

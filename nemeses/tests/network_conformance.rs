@@ -27,8 +27,9 @@ use squall_nemeses::effect::{Flow, Meter, Seen};
 use squall_nemeses::link::{CLIENTS, Pair, Quality};
 use squall_nemeses::partition::{self, Cuts};
 use squall_nemeses::probe::Prober;
-use support::wired::{Wired, each_network, netem_only};
-use support::{skip, uml};
+use support::requirements::missing;
+use support::uml;
+use support::wired::{Wired, each_network};
 
 /// Patience with a loaded machine.
 const BOUND: Duration = Duration::from_secs(10);
@@ -213,12 +214,13 @@ const MODULES: [&str; 15] = [
 ];
 
 #[test]
+#[ignore = "nightly: needs User Mode Linux"]
 fn real_netem_passes_this_suite() {
     let test = "real_netem_passes_this_suite";
     if uml::is_init() {
         uml::set_up(&MODULES);
         let mut suite = std::process::Command::new(std::env::current_exe().unwrap());
-        suite.args(["--skip", test, "--nocapture", "--test-threads=1"]);
+        suite.args(["--include-ignored", "--skip", test, "--nocapture", "--test-threads=1"]);
         suite
             .env("SQUALL_NETEM_ONLY", "1")
             .env("CI", "true")
@@ -227,14 +229,8 @@ fn real_netem_passes_this_suite() {
         println!("the suite ended with {status}");
         uml::switch_off();
     }
-    if netem_only() {
-        return println!("this is netem already");
-    }
-    if std::env::var_os("SQUALL_LONG").is_none() {
-        return println!("skipped {test}: it boots another kernel; SQUALL_LONG=1 runs it");
-    }
     let Some(kernel) = uml::kernel() else {
-        return skip(test, "there is no `linux.uml`; install the package `user-mode-linux`");
+        return missing(test, "there is no `linux.uml`; install the package `user-mode-linux`");
     };
     let text = uml::boot(&kernel, test);
     assert!(text.contains("the suite ended with exit status: 0"), "{text}");

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use squall_nemeses::effect::{Flow, Meter};
 use squall_nemeses::link::{CLIENTS, Pair, Quality};
 use squall_nemeses::switch::{Cause, Passing, Switch, can_open};
+use support::requirements::missing;
 use support::{Star, inside, outer_pid, skip};
 
 const BOUND: Duration = Duration::from_secs(10);
@@ -276,6 +277,7 @@ fn the_log_tells_what_became_of_each_packet() {
 }
 
 #[test]
+#[ignore = "needs tcpdump"]
 fn writes_packets_that_tcpdump_reads() {
     const NAME: &str = "writes_packets_that_tcpdump_reads";
     // As root of a user namespace tcpdump cannot give up its rights, which it insists on: it reads
@@ -303,7 +305,7 @@ fn check_by_tcpdump(test: &str, folder: &Path) {
         Command::new("tcpdump").args(["-Z", "root", "-nnvvr"]).arg(file).env("TZ", "UTC").output()
     };
     let Ok(output) = read("n1") else {
-        return skip(test, "tcpdump is not installed");
+        return missing(test, "tcpdump is not installed");
     };
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

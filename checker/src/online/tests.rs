@@ -384,6 +384,7 @@ fn long_run(clients: u64, key_of: impl Fn(u64) -> u64) -> (usize, usize, usize) 
 }
 
 #[test]
+#[ignore = "a very large input"]
 fn a_million_operations_on_one_key_leave_a_few_live_values() {
     let (live, unread, retired) = long_run(20, |_| 0);
     assert!(live <= 100, "{live} live");
@@ -392,6 +393,7 @@ fn a_million_operations_on_one_key_leave_a_few_live_values() {
 }
 
 #[test]
+#[ignore = "a very large input"]
 fn keys_that_are_rotated_leave_a_few_live_values_each() {
     let (live, _, retired) = long_run(20, |number| number / 1_000);
     // What overlapped the last operations on a key stays: 20 clients, a few values.

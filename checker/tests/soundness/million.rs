@@ -1,8 +1,7 @@
-//! Random histories of two to ten operations against all their orders, every model: a hundred
-//! thousand every time the tests run, a million with `SQUALL_LONG=1`.
+//! Random histories of two to ten operations against all their orders, every model: ten thousand
+//! in the quick suite, a hundred thousand in the ignored tests, a million with `SQUALL_LONG=1`.
 //!
-//! `SQUALL_HISTORIES=100000000 cargo test --release -p squall-checker --test soundness million`
-//! tries more, `SQUALL_SEED=8` others.
+//! `SQUALL_HISTORIES` sets the size of the sweep, and `SQUALL_SEED` its seed.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -18,7 +17,10 @@ use super::lines::file;
 use super::oracle::is_linearizable;
 use super::random::{Object, history};
 
-/// Histories of all models together, unless the environment says otherwise.
+/// Histories of all models together in the quick suite.
+const SAMPLE: u64 = 10_000;
+
+/// Histories of all models together in a sweep, unless the environment says otherwise.
 fn histories() -> u64 {
     let usual = if env::var_os("SQUALL_LONG").is_some() { 1_000_000 } else { 100_000 };
     number_of("SQUALL_HISTORIES", usual)
@@ -36,11 +38,10 @@ fn number_of(variable: &str, otherwise: u64) -> u64 {
 /// A way to judge a history, and to prove the answer.
 type Judge = fn(&History) -> Result<Judged, String>;
 
-/// Compares this share of all histories; every answer of `expected` must have come from one in a
+/// Compares `count` histories; every answer of `expected` must have come from one in a
 /// thousand at least.
 #[track_caller]
-fn compare(object: Object, per_mille: u64, judges: &[Judge], expected: &[(&'static str, Verdict)]) {
-    let count = histories() * per_mille / 1_000;
+fn compare(object: Object, count: u64, judges: &[Judge], expected: &[(&'static str, Verdict)]) {
     let mut chance = ChaCha8Rng::seed_from_u64(number_of("SQUALL_SEED", 1));
     // A stream for each model, so that a change of one moves no other.
     chance.set_stream(object as u64);
@@ -74,63 +75,111 @@ const fn both(algorithm: &'static str) -> [(&'static str, Verdict); 2] {
     [(algorithm, Verdict::Valid), (algorithm, Verdict::Invalid)]
 }
 
-#[test]
-fn registers_agree_with_all_orders() {
+fn registers_agree_with_all_orders(histories: u64) {
     let expected = [both("zones"), both("frontier"), both("search")].concat();
     compare(
         Object::Register,
-        200,
+        histories * 200 / 1_000,
         &[as_registers, |history| by_model(history, ModelChoice::Register)],
         &expected,
     );
 }
 
-#[test]
-fn bare_compare_and_sets_agree_with_all_orders() {
+fn bare_compare_and_sets_agree_with_all_orders(histories: u64) {
     let expected = [both("zones"), both("frontier"), both("search")].concat();
     compare(
         Object::BareCas,
-        180,
+        histories * 180 / 1_000,
         &[as_registers, |history| by_model(history, ModelChoice::CasRegister)],
         &expected,
     );
 }
 
-#[test]
-fn compare_and_sets_that_say_what_they_saw_agree_with_all_orders() {
+fn compare_and_sets_that_say_what_they_saw_agree_with_all_orders(histories: u64) {
     let expected = [both("zones"), both("frontier"), both("search")].concat();
     compare(
         Object::ReportingCas,
-        120,
+        histories * 120 / 1_000,
         &[as_registers, |history| by_model(history, ModelChoice::CasRegister)],
         &expected,
     );
 }
 
-#[test]
-fn transactions_over_keys_agree_with_all_orders() {
-    compare(Object::Kv, 120, &[|history| by_model(history, ModelChoice::Kv)], &both("search"));
+fn transactions_over_keys_agree_with_all_orders(histories: u64) {
+    compare(
+        Object::Kv,
+        histories * 120 / 1_000,
+        &[|history| by_model(history, ModelChoice::Kv)],
+        &both("search"),
+    );
 }
 
-#[test]
-fn counters_agree_with_all_orders() {
+fn counters_agree_with_all_orders(histories: u64) {
     let expected = [&both("search")[..], &[("bounds", Verdict::Invalid)]].concat();
-    compare(Object::Counter, 90, &[|history| by_model(history, ModelChoice::Counter)], &expected);
+    compare(
+        Object::Counter,
+        histories * 90 / 1_000,
+        &[|history| by_model(history, ModelChoice::Counter)],
+        &expected,
+    );
 }
 
-#[test]
-fn sets_agree_with_all_orders() {
+fn sets_agree_with_all_orders(histories: u64) {
     let expected = [both("search"), both("chain")].concat();
-    compare(Object::Set, 100, &[|history| by_model(history, ModelChoice::Set)], &expected);
+    compare(
+        Object::Set,
+        histories * 100 / 1_000,
+        &[|history| by_model(history, ModelChoice::Set)],
+        &expected,
+    );
 }
 
-#[test]
-fn queues_agree_with_all_orders() {
+fn queues_agree_with_all_orders(histories: u64) {
     let expected = [both("search"), both("aspects")].concat();
-    compare(Object::Queue, 110, &[|history| by_model(history, ModelChoice::Queue)], &expected);
+    compare(
+        Object::Queue,
+        histories * 110 / 1_000,
+        &[|history| by_model(history, ModelChoice::Queue)],
+        &expected,
+    );
 }
 
-#[test]
-fn locks_agree_with_all_orders() {
-    compare(Object::Mutex, 80, &[|history| by_model(history, ModelChoice::Mutex)], &both("search"));
+fn locks_agree_with_all_orders(histories: u64) {
+    compare(
+        Object::Mutex,
+        histories * 80 / 1_000,
+        &[|history| by_model(history, ModelChoice::Mutex)],
+        &both("search"),
+    );
+}
+
+/// Declares two tests for each comparison: a sample for the quick suite, and the whole sweep.
+macro_rules! tests {
+    ($($name:ident,)*) => {
+        mod sample {$(
+            #[test]
+            fn $name() {
+                super::$name(super::SAMPLE);
+            }
+        )*}
+
+        mod sweep {$(
+            #[test]
+            #[ignore = "a long sweep"]
+            fn $name() {
+                super::$name(super::histories());
+            }
+        )*}
+    };
+}
+
+tests! {
+    registers_agree_with_all_orders,
+    bare_compare_and_sets_agree_with_all_orders,
+    compare_and_sets_that_say_what_they_saw_agree_with_all_orders,
+    transactions_over_keys_agree_with_all_orders,
+    counters_agree_with_all_orders,
+    sets_agree_with_all_orders,
+    queues_agree_with_all_orders,
+    locks_agree_with_all_orders,
 }

@@ -117,21 +117,25 @@ fn is_done_cas(operation: &Operation) -> bool {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn finds_every_stale_read() {
     check_simulated(10, Fault::Stale);
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn finds_every_lost_write_that_shows() {
     check_simulated(11, Fault::Lost);
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn finds_every_write_that_takes_effect_twice_and_shows() {
     check_simulated(12, Fault::Double);
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn finds_every_read_from_the_future() {
     check_changed(13, 0.2, |chance, operations| {
         let read = pick(chance, operations, is_read)?;
@@ -146,6 +150,7 @@ fn finds_every_read_from_the_future() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn finds_every_read_of_what_nobody_wrote() {
     check_changed(14, 0.2, |chance, operations| {
         let read = pick(chance, operations, is_read)?;
@@ -155,6 +160,7 @@ fn finds_every_read_of_what_nobody_wrote() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn finds_every_read_of_the_old_value_after_a_read_of_the_new_one() {
     check_changed(15, 0.0, |chance, operations| {
         // The write of the new value is under way all the time, so that neither read is wrong by
@@ -182,6 +188,7 @@ fn finds_every_read_of_the_old_value_after_a_read_of_the_new_one() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn finds_every_compare_and_set_that_found_what_was_overwritten() {
     check_changed(16, 0.3, |chance, operations| {
         let cas = pick(chance, operations, is_done_cas)?;
@@ -201,6 +208,7 @@ fn finds_every_compare_and_set_that_found_what_was_overwritten() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn finds_every_value_that_two_compare_and_sets_replaced() {
     check_changed(17, 0.4, |chance, operations| {
         let written: HashSet<(u32, i64)> = operations

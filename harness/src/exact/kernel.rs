@@ -245,9 +245,10 @@ mod tests {
         kernel(root.path(), "6.8.0-generic");
         let image = root.path().join("boot/vmlinuz-6.8.0-generic");
         fs::set_permissions(&image, fs::Permissions::from_mode(0o0)).unwrap();
-        if File::open(&image).is_ok() {
-            return; // Root reads everything.
-        }
+        // Root reads every file. Capabilities belong to a thread, so this affects no other test.
+        let mut sets = rustix::thread::capabilities(None).unwrap();
+        sets.effective = rustix::thread::CapabilitySet::empty();
+        rustix::thread::set_capabilities(None, sets).unwrap();
         let why = Kernel::find_in(&[root.path().to_owned()]).unwrap_err();
         assert!(why.to_string().starts_with("only root may read the kernel"), "{why}");
     }

@@ -192,7 +192,7 @@ mod tests {
         let run = |line: &str| {
             let here = std::env::current_exe().unwrap();
             Command::new(here)
-                .args(["--exact", "sandbox::user::tests::child", "--nocapture"])
+                .args(["--ignored", "--exact", "sandbox::user::tests::child", "--nocapture"])
                 .envs([("BEGIN", line), ("MARK", &mark.display().to_string())])
                 .current_dir(&folder)
                 .output()
@@ -204,8 +204,8 @@ mod tests {
         assert_eq!(fs::read_to_string(folder.join("a/b")).unwrap(), "new\n");
     }
 
-    /// Of the test above.
     #[test]
+    #[ignore = "the entry point of a child process of other tests"]
     fn child() {
         let (Ok(line), Ok(mark)) = (std::env::var("BEGIN"), std::env::var("MARK")) else { return };
         begin(&line, Path::new(&mark)).expect("the line succeeds");

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::common::{LINES, Said, Squall, exit_code, have, sandbox_or_skip, skip};
+use crate::common::{LINES, Said, Squall, exit_code, require_python, sandbox_or_skip};
 
 /// n1 has the data. The others pass requests on, or redirect their clients.
 const STORE: &str = r#"
@@ -51,10 +51,7 @@ fn store(how: &str) -> String {
 
 /// The program in a folder with the store.
 fn begin() -> Option<Squall> {
-    if !have("python3") {
-        skip("python3 is not installed");
-        return None;
-    }
+    require_python();
     let squall = sandbox_or_skip()?;
     fs::write(squall.folder().join("store.py"), STORE).expect("a store");
     Some(squall)
@@ -67,6 +64,7 @@ fn run(squall: &Squall, text: &str, more: &[&str]) -> Said {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn an_error_behind_status_200_accuses_nobody_and_the_doctor_asks_what_it_means() {
     let Some(squall) = begin() else { return };
     let said = run(&squall, &file(&store("errors"), ""), &[]);
@@ -77,6 +75,7 @@ fn an_error_behind_status_200_accuses_nobody_and_the_doctor_asks_what_it_means()
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn followers_that_redirect_their_clients_are_replicas() {
     let Some(squall) = begin() else { return };
     let said = run(&squall, &file(&store("redirects"), ""), &[]);
@@ -90,6 +89,7 @@ fn followers_that_redirect_their_clients_are_replicas() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_node_may_serve_no_clients_if_the_file_says_when_it_is_up() {
     let Some(squall) = begin() else { return };
     let votes = "[ $NODE != n3 ] || exec sleep 1000\n";
@@ -98,6 +98,7 @@ fn a_node_may_serve_no_clients_if_the_file_says_when_it_is_up() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_port_may_open_after_setup() {
     let Some(squall) = begin() else { return };
     let setup = "setup = '''for i in $(seq $N); do python3 -c \"import socket, sys; \
@@ -107,6 +108,7 @@ fn a_port_may_open_after_setup() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_question_for_the_leader_that_takes_too_long_is_named() {
     let Some(squall) = begin() else { return };
     let leader = "leader = 'sleep 30; test $NODE = n1'";
@@ -138,6 +140,7 @@ for line in sys.stdin:
 "#;
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_client_may_know_transactions_and_nothing_else() {
     let Some(squall) = begin() else { return };
     for (name, text) in [LINES, ("lists.py", LISTS), ("client.py", LISTS_CLIENT)] {
@@ -150,6 +153,7 @@ fn a_client_may_know_transactions_and_nothing_else() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_client_program_may_meet_nodes_that_serve_nobody() {
     let Some(squall) = begin() else { return };
     let refusal = "    if '\"node\":\"n1\"' not in line:\n        \
@@ -165,6 +169,7 @@ fn a_client_program_may_meet_nodes_that_serve_nobody() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_program_that_starts_another_one_is_named_with_it() {
     use std::os::unix::fs::PermissionsExt;
     let Some(squall) = begin() else { return };
@@ -184,6 +189,7 @@ fn a_program_that_starts_another_one_is_named_with_it() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn who_mends_the_example_as_its_comment_says_has_a_valid_store() {
     let Some(squall) = begin() else { return };
     fs::remove_file(squall.folder().join("store.py")).expect("the example has this name, too");
@@ -217,6 +223,7 @@ for line in sys.stdin:
 "#;
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn nodes_of_the_exercise_broadcast_hear_who_their_neighbours_are() {
     let Some(squall) = begin() else { return };
     fs::write(squall.folder().join("gossip.py"), GOSSIP).expect("a node");

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use crate::common::{Said, Squall, exit_code, finish, sandbox_or_skip, skip};
+use crate::common::{Said, Squall, exit_code, finish, sandbox_or_skip};
 
 /// Runs the program with an `etcd` of our own making first in its `PATH`.
 fn run_with_etcd(squall: &Squall, script: &str, args: &[&str]) -> Said {
@@ -37,6 +37,7 @@ fn impatient_plan(squall: &Squall) -> String {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_node_that_never_becomes_ready_is_the_harness_error_and_shows_its_log() {
     let Some(squall) = sandbox_or_skip() else { return };
     let plan = impatient_plan(&squall);
@@ -52,6 +53,7 @@ fn a_node_that_never_becomes_ready_is_the_harness_error_and_shows_its_log() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_node_that_ends_at_the_start_shows_why() {
     let Some(squall) = sandbox_or_skip() else { return };
     let plan = impatient_plan(&squall);
@@ -105,11 +107,9 @@ fn kill_process(words: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_full_disk_ends_the_run_and_the_prefix_is_judged() {
     let Some(squall) = sandbox_or_skip() else { return };
-    if !crate::common::have("unshare") {
-        return skip("`unshare` (util-linux) is not installed");
-    }
     let small = squall.folder().join("small");
     fs::create_dir(&small).expect("a folder");
     let script = format!(

@@ -24,6 +24,7 @@ fn lacks(said: &Said, piece: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn clients_behind_a_balancer_reach_all_nodes_and_its_faults_bite_and_heal() {
     let Some(squall) = sandbox_or_skip() else { return };
     let said = squall.run(&[
@@ -88,10 +89,8 @@ fn clients_behind_a_balancer_reach_all_nodes_and_its_faults_bite_and_heal() {
 }
 
 #[test]
+#[ignore = "nightly: needs iptables"]
 fn a_lost_rack_is_lost_for_clients_behind_a_balancer_too() {
-    if crate::common::is_left_for_the_night() {
-        return;
-    }
     let Some(squall) = sandbox_or_skip() else { return };
     let said = squall.run(&[
         "run",
@@ -113,6 +112,7 @@ fn a_lost_rack_is_lost_for_clients_behind_a_balancer_too() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn nodes_above_an_overlay_are_cut_off_by_cuts_below_it() {
     let Some(squall) = sandbox_or_skip() else { return };
     let args = "run --topology 3x1 --overlay vxlan --faults partition,rack-down --time 8s --seed 5";

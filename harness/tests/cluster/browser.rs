@@ -6,7 +6,7 @@ mod report;
 
 use std::path::PathBuf;
 
-use crate::common::{Squall, exit_code, have, skip};
+use crate::common::{Squall, exit_code, installed};
 use chromium::Browser;
 use serde_json::{Value, json};
 
@@ -99,9 +99,10 @@ fn page_of(squall: &Squall, name: &str, model: &str, lines: &str) -> PathBuf {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn the_page_of_a_violation_loads_fits_and_runs_nothing() {
-    if !have("chromium") {
-        return skip("`chromium` is not installed");
+    if !installed("chromium", "chromium") {
+        return;
     }
     let squall = Squall::new();
     let mut browser = Browser::start(squall.folder());

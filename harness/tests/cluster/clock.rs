@@ -6,10 +6,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::common::{
-    LIGHT, Squall, exit_code, finish, sandbox_alone_or_skip, sandbox_or_skip, skip,
+    LIGHT, Squall, exit_code, finish, missing, sandbox_alone_or_skip, sandbox_or_skip,
 };
 use serde_json::{Value, json};
 
@@ -39,6 +39,7 @@ fn host_clock_ns() -> i64 {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn stores_that_ask_no_clock_are_valid_while_clocks_are_wrong_and_the_hosts_is_right() {
     let Some(squall) = sandbox_or_skip() else { return };
     let host_ns = host_clock_ns();
@@ -70,10 +71,8 @@ fn stores_that_ask_no_clock_are_valid_while_clocks_are_wrong_and_the_hosts_is_ri
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn versions_that_are_made_of_the_wall_clock_are_invalid_by_a_fault_outside_their_model() {
-    if crate::common::is_left_for_the_night() {
-        return;
-    }
     let Some(squall) = sandbox_or_skip() else { return };
     let setting = ["quorum", "--versions", "wall-clock", "--seed", "7"];
     let run =
@@ -151,7 +150,7 @@ fn a_node_that_is_killed_comes_back_with_its_clock_as_wrong_as_it_was() {
 fn wrapped_etcd(squall: &Squall, before: &str) -> Option<PathBuf> {
     let etcd = Path::new("/usr/bin/etcd");
     if !etcd.exists() {
-        skip("there is no /usr/bin/etcd");
+        missing("etcd-server");
         return None;
     }
     let bin = squall.folder().join("bin");
@@ -179,6 +178,7 @@ fn run_etcd(squall: &Squall, bin: &Path) -> crate::common::Said {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_static_go_database_behind_a_script_tells_of_its_wrong_clock_itself() {
     let Some(squall) = sandbox_or_skip() else { return };
     let Some(bin) = wrapped_etcd(&squall, "/bin/true") else { return };
@@ -195,10 +195,11 @@ fn a_static_go_database_behind_a_script_tells_of_its_wrong_clock_itself() {
 }
 
 #[test]
+#[ignore = "needs etcd and Perl"]
 fn a_node_that_reads_the_clock_past_the_vdso_is_named_and_a_proxy_does_not_speak_for_it() {
     let Some(squall) = sandbox_or_skip() else { return };
     if !Path::new("/usr/bin/perl").exists() {
-        return skip("there is no /usr/bin/perl");
+        return missing("perl");
     }
     let past = "perl -e '$t = \"\\0\" x 16; for (;;) { syscall(228, 0, $t); select(undef, undef, undef, 0.005) }' &";
     let Some(bin) = wrapped_etcd(&squall, past) else { return };
@@ -218,6 +219,7 @@ fn a_node_that_reads_the_clock_past_the_vdso_is_named_and_a_proxy_does_not_speak
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_killed_controller_leaves_nothing_of_its_clocks_behind() {
     let Some(squall) = sandbox_alone_or_skip() else { return };
     let before = crate::common::host();
@@ -226,11 +228,7 @@ fn a_killed_controller_leaves_nothing_of_its_clocks_behind() {
         std::thread::sleep(Duration::from_millis(delay_ms));
         child.kill().expect("the controller can be killed");
         child.wait().expect("the controller can be reaped");
-        let deadline = Instant::now() + Duration::from_secs(5);
-        while !squall.processes().is_empty() {
-            assert!(Instant::now() < deadline, "still there: {:?}", squall.processes());
-            std::thread::yield_now();
-        }
+        squall.wait_for("the end of all processes", || squall.processes().is_empty());
     }
     assert_eq!(crate::common::host(), before);
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::common::{Said, disks_or_skip, exit_code, have, skip};
+use crate::common::{Said, disks_or_skip, exit_code, require_python};
 
 /// One node that saves all its data with each write: `in-place`, or `safely` by a rename.
 const STORE: &str = r#"
@@ -45,10 +45,7 @@ http.server.ThreadingHTTPServer((sys.argv[1], 8080), Store).serve_forever()
 
 fn run(how: &str, disclaims: &str) -> Option<Said> {
     let squall = disks_or_skip()?;
-    if !have("python3") {
-        skip("python3 is missing");
-        return None;
-    }
+    require_python();
     let file = squall.folder().join("squall.toml");
     let text = format!(
         "port = 8080\nrun = \"python3 $FILES/store.py $IP {how}\"\ndisclaims = [{disclaims}]\n\n\
@@ -64,6 +61,7 @@ fn run(how: &str, disclaims: &str) -> Option<Said> {
 
 /// The file is empty between its `open` and its `write`. No crash at a sync shows that.
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_kill_before_a_write_finds_a_file_that_is_rewritten_in_place() {
     let Some(run) = run("in-place", r#""power""#) else { return };
     assert_eq!(exit_code(&run), 1, "{}", run.text());
@@ -71,6 +69,7 @@ fn a_kill_before_a_write_finds_a_file_that_is_rewritten_in_place() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_store_that_renames_survives_crashes_at_all_its_points() {
     let Some(run) = run("safely", "") else { return };
     assert!(matches!(exit_code(&run), 0 | 3), "{}", run.text());

@@ -21,6 +21,7 @@ fn said(squall: &Squall, kind: &str, stage: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn what_was_acknowledged_survives_power_failures_and_torn_writes() {
     let Some(squall) = disks_or_skip() else { return };
     for system in ["quorum", "raft"] {
@@ -45,10 +46,8 @@ fn what_was_acknowledged_survives_power_failures_and_torn_writes() {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn a_node_that_its_disk_fails_may_end_and_is_started_again() {
-    if crate::common::is_left_for_the_night() {
-        return;
-    }
     let Some(squall) = disks_or_skip() else { return };
     let run = squall.run(&[
         "run",
@@ -95,10 +94,8 @@ fn a_disk_that_lies_about_fsync_is_found_out() {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn a_disk_without_room_or_rights_or_speed_is_proved_and_survived() {
-    if crate::common::is_left_for_the_night() {
-        return;
-    }
     let Some(squall) = disks_or_skip() else { return };
     let faults = "disk-full,read-only,disk-rate";
     let run = squall.run(&["run", "raft", "--time", "12s", "--faults", faults, "--seed", "6"]);
@@ -151,6 +148,7 @@ fn damage(squall: &Squall, fault: &Value) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_rotten_log_is_refused_and_never_served() {
     let Some(squall) = disks_or_skip() else { return };
     let target = serde_json::json!({"node": "n2"});
@@ -168,6 +166,7 @@ fn a_rotten_log_is_refused_and_never_served() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_log_whose_writes_went_elsewhere_is_refused() {
     let Some(squall) = disks_or_skip() else { return };
     let target = serde_json::json!({"node": "n2"});

@@ -1,8 +1,7 @@
 //! Members of a real etcd cluster go and come back, each time as new ones, and the run proves both.
 
 use crate::common::{
-    Squall, exit_code, final_readers, have, is_left_for_the_night, play, said, sandbox_or_skip,
-    skip, stage,
+    Squall, exit_code, final_readers, installed, play, said, sandbox_or_skip, stage,
 };
 use serde_json::{Value, json};
 
@@ -10,8 +9,7 @@ use serde_json::{Value, json};
 /// valid.
 fn run_with(schedule: &[Value]) -> Option<(Squall, Vec<Value>)> {
     let squall = sandbox_or_skip()?;
-    if !have("etcd") {
-        skip("there is no etcd here");
+    if !installed("etcd", "etcd-server") {
         return None;
     }
     let stages = play(&squall, "etcd", &["--spares", "2", "--time", "10s"], schedule);
@@ -57,6 +55,7 @@ fn lives(squall: &Squall, node: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_member_that_is_taken_out_ends_and_comes_back_as_a_new_one() {
     let membership = json!({"membership": {"target": {"node": "n2"}}});
     let Some((squall, stages)) = run_with(&[fault(0, 1_500, membership)]) else {
@@ -78,10 +77,8 @@ fn a_member_that_is_taken_out_ends_and_comes_back_as_a_new_one() {
 }
 
 #[test]
+#[ignore = "nightly: needs etcd"]
 fn a_leader_that_is_taken_out_is_followed_by_another_one() {
-    if is_left_for_the_night() {
-        return;
-    }
     let membership = json!({"membership": {"target": "leader"}});
     let Some((squall, stages)) = run_with(&[fault(0, 1_500, membership)]) else {
         return;
@@ -99,10 +96,8 @@ fn a_leader_that_is_taken_out_is_followed_by_another_one() {
 }
 
 #[test]
+#[ignore = "nightly: needs etcd"]
 fn a_cluster_shrinks_to_one_member_and_grows_back() {
-    if is_left_for_the_night() {
-        return;
-    }
     let shrink = json!({"shrink": {"order": ["n3", "n1", "n2"], "to": 1}});
     let Some((squall, stages)) = run_with(&[fault(0, 1_500, shrink)]) else {
         return;
@@ -125,10 +120,8 @@ fn a_cluster_shrinks_to_one_member_and_grows_back() {
 }
 
 #[test]
+#[ignore = "nightly: needs etcd"]
 fn a_dead_member_is_replaced_by_a_node_that_was_never_there() {
-    if is_left_for_the_night() {
-        return;
-    }
     let replace = json!({"replace": {"target": {"node": "n2"}}});
     let Some((squall, stages)) = run_with(&[fault(0, 1_500, replace)]) else {
         return;
@@ -146,10 +139,8 @@ fn a_dead_member_is_replaced_by_a_node_that_was_never_there() {
 }
 
 #[test]
+#[ignore = "nightly: needs etcd"]
 fn a_cluster_grows_by_members_that_it_announces_and_lets_them_go() {
-    if is_left_for_the_night() {
-        return;
-    }
     let Some((squall, stages)) = run_with(&[fault(0, 1_500, json!({"grow": {"by": 2}}))]) else {
         return;
     };

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use flate2::read::GzDecoder;
 
-use crate::common::{Squall, exit_code, have, sandbox_alone_or_skip, skip};
+use crate::common::{Squall, exit_code, installed, missing, sandbox_alone_or_skip};
 
 /// Events in a log of QEMU. Its last eight bytes are one event, a count of instructions, and two more.
 const QUIT: u8 = 0x0c;
@@ -19,11 +19,12 @@ pub(crate) fn exact_or_skip() -> Option<Squall> {
     let said = squall.run(&["doctor"]);
     let line = said.stdout.lines().find(|line| line.starts_with("exact replay"));
     let line = line.expect("the doctor says whether it can be");
-    if line.contains(": yes") && have("etcd") {
-        return Some(squall);
+    if !line.contains(": yes") {
+        println!("{line}");
+        missing("qemu-system-x86");
+        return None;
     }
-    skip(&format!("qemu-system-x86, a kernel or etcd-server is missing: {line}"));
-    None
+    installed("etcd", "etcd-server").then_some(squall)
 }
 
 fn read(path: &Path) -> Vec<u8> {
@@ -31,6 +32,7 @@ fn read(path: &Path) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs QEMU, a kernel image and etcd"]
 fn a_recorded_run_comes_again_with_the_same_bytes_and_never_another_one() {
     let Some(squall) = exact_or_skip() else { return };
     let words = ["run", "etcd", "--exact", "--nodes", "1", "--time", "1s", "--faults", "none"];

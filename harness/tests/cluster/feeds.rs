@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::common::{Said, exit_code, have, sandbox_or_skip, skip};
+use crate::common::{Said, exit_code, require_python, sandbox_or_skip};
 
 /// One node holds all data in memory and keeps every change. `MISTAKE` says what its feeds do wrong.
 const STORE: &str = r#"
@@ -68,10 +68,7 @@ for line in sys.stdin:
 
 /// A run with three feeds; `None` if it cannot be made here.
 fn run(mistake: &str) -> Option<Said> {
-    if !have("python3") {
-        skip("python3 is not installed");
-        return None;
-    }
+    require_python();
     let squall = sandbox_or_skip()?;
     let file = format!(
         "port = 7000\nrun = \"python3 $FILES/store.py $IP {mistake}\"\nclient = \"python3 client.py\"\n"
@@ -94,6 +91,7 @@ fn feeds_that_lose_nothing_are_valid() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn every_mistake_of_a_feed_is_found() {
     for (mistake, said) in [
         ("lost", "lost `"),

@@ -1,6 +1,6 @@
 //! A night of runs, its parts on several machines, and a run that is made again.
 
-use crate::common::{Squall, exit_code, is_left_for_the_night, sandbox_or_skip};
+use crate::common::{Squall, exit_code, sandbox_or_skip};
 use serde_json::Value;
 
 /// Short and calm: what is tested is what becomes of the runs.
@@ -34,10 +34,8 @@ fn parts_of_a_night_are_worth_what_the_whole_is_worth() {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn a_night_ends_with_a_small_plan_of_what_it_found() {
-    if is_left_for_the_night() {
-        return;
-    }
     let Some(squall) = sandbox_or_skip() else { return };
     let words = "fuzz quorum --seed 7 --runs 30 --jobs 2 --out night -- \
                  --r 1 --w 1 --no-write-back --time 1s --faults kill --rate 300";
@@ -58,6 +56,7 @@ fn a_night_ends_with_a_small_plan_of_what_it_found() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_violation_comes_again_from_its_history_alone() {
     let Some(squall) = sandbox_or_skip() else { return };
     let wrong = ["run", "quorum", "--r", "1", "--w", "1", "--no-write-back", "--seed", "7"];
@@ -74,6 +73,7 @@ fn a_violation_comes_again_from_its_history_alone() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn another_build_is_tested_and_named() {
     let Some(squall) = sandbox_or_skip() else { return };
     let other = squall.copy_program("other-build");

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::common::images::Part::{File, Folder};
 use crate::common::images::{layer, machine, save};
-use crate::common::{Said, Squall, disks_or_skip, exit_code, finish, have, skip};
+use crate::common::{Said, Squall, disks_or_skip, exit_code, finish, installed, missing};
 use crate::exact::exact_or_skip;
 
 const CLUSTER: &str = "image = \"store.tar\"\nport = 8080\n[http]\nread = \"GET /$KEY\"\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n";
@@ -22,11 +22,11 @@ fn begin() -> Option<Squall> {
 fn begin_with(program: fn() -> Option<Squall>) -> Option<Squall> {
     let squall = program()?;
     if !squall.run(&["__probe", "other-users"]).stdout.contains("\"works\"") {
-        skip("the image needs several users; `squall doctor` says what to install");
+        // An ordinary user needs `newuidmap` for an image with several users.
+        missing("uidmap");
         return None;
     }
-    if !have("cc") {
-        skip("cc is not installed");
+    if !installed("cc", "gcc") {
         return None;
     }
     let program = squall.folder().join("store");
@@ -67,6 +67,7 @@ fn play(squall: &Squall, faults: &str) -> Said {
 }
 
 #[test]
+#[ignore = "needs a C compiler with a static libc"]
 fn an_image_that_gives_its_data_to_another_user_survives_power_failures() {
     let Some(squall) = begin() else { return };
     let said = play(&squall, "power,kill,clock");
@@ -78,6 +79,7 @@ fn an_image_that_gives_its_data_to_another_user_survives_power_failures() {
 }
 
 #[test]
+#[ignore = "needs QEMU, a kernel image and a C compiler"]
 fn a_run_of_an_image_comes_again_with_the_same_bytes() {
     let Some(squall) = begin_with(exact_or_skip) else { return };
     let words = ["--exact", "--nodes=1", "--time=2s", "--faults=none", "--seed=3"];
@@ -90,6 +92,7 @@ fn a_run_of_an_image_comes_again_with_the_same_bytes() {
 }
 
 #[test]
+#[ignore = "needs a C compiler with a static libc"]
 fn what_an_image_does_not_sync_is_lost_and_found_out() {
     let Some(squall) = begin() else { return };
     write(&squall, "run = \"exec /store /data 'forget'\"");
@@ -98,6 +101,7 @@ fn what_an_image_does_not_sync_is_lost_and_found_out() {
 }
 
 #[test]
+#[ignore = "needs a C compiler with a static libc"]
 fn data_where_no_power_failure_reaches_are_named_and_prove_nothing() {
     let Some(squall) = begin() else { return };
     write(&squall, "run = \"/store /kept forget\"");
@@ -110,6 +114,7 @@ fn data_where_no_power_failure_reaches_are_named_and_prove_nothing() {
 }
 
 #[test]
+#[ignore = "needs a C compiler with a static libc"]
 fn an_image_takes_the_place_of_a_program() {
     let Some(squall) = begin() else { return };
     let image = squall.folder().join("store.tar");
@@ -128,6 +133,7 @@ fn an_image_takes_the_place_of_a_program() {
 }
 
 #[test]
+#[ignore = "needs a C compiler with a static libc"]
 fn a_mistake_about_an_image_is_named_before_anything_starts() {
     let Some(squall) = begin() else { return };
     for (fields, cause) in [

@@ -55,10 +55,8 @@ fn probes(squall: &Squall, kind: &str, stage: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn faults_that_beat_come_again_and_again() {
-    if crate::common::is_left_for_the_night() {
-        return;
-    }
     let Some(squall) = sandbox_or_skip() else { return };
     let run = squall.run(&[
         "run",
@@ -127,10 +125,8 @@ fn limits_bite_and_heal_and_leave_no_group() {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn a_killed_controller_leaves_no_group_and_a_killed_keeper_only_until_the_next_run_or_the_doctor() {
-    if crate::common::is_left_for_the_night() {
-        return;
-    }
     let Some(squall) = groups_or_skip() else { return };
     let start = || {
         let before = latest_name(&squall);
@@ -177,6 +173,7 @@ fn a_killed_controller_leaves_no_group_and_a_killed_keeper_only_until_the_next_r
 
 /// Covers the groups' hierarchies in a mount namespace of its own, as a container does.
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn what_the_machine_refuses_is_left_out_of_all_and_an_error_if_named() {
     let Some(squall) = sandbox_or_skip() else { return };
     if !nix::unistd::geteuid().is_root() {
@@ -241,6 +238,7 @@ fn after(squall: &Squall, before: &str, arguments: &str) -> (Option<i32>, String
 
 /// A green run without a fault would say that a storm was survived.
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_run_that_would_lose_every_fault_is_a_usage_error_and_never_a_pass() {
     let Some(squall) = sandbox_or_skip() else { return };
     if !nix::unistd::geteuid().is_root() {

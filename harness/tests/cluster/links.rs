@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::Command;
 
-use crate::common::{Said, Squall, exit_code, have, sandbox_or_skip, skip};
+use crate::common::{Said, Squall, exit_code, sandbox_or_skip, skip};
 use serde_json::{Value, json};
 
 fn switch_or_skip() -> Option<Squall> {
@@ -99,6 +99,7 @@ fn a_strict_quorum_is_valid_on_slow_and_lossy_links() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn raft_is_valid_while_connections_are_reset_and_links_flap() {
     let Some(squall) = switch_or_skip() else { return };
     valid_under(&squall, "raft", "reset,flapping,duplicate");
@@ -120,6 +121,7 @@ fn loss_on_cut_links(squall: &Squall, healed_before_ms: u64) -> Said {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_fault_that_was_never_to_be_seen_proves_nothing() {
     let Some(squall) = switch_or_skip() else { return };
     let run = loss_on_cut_links(&squall, 0);
@@ -133,6 +135,7 @@ fn a_fault_that_was_never_to_be_seen_proves_nothing() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn the_last_fault_of_its_kind_waits_for_another_one_that_hides_it() {
     let Some(squall) = switch_or_skip() else { return };
     let run = loss_on_cut_links(&squall, 1_500);
@@ -145,6 +148,7 @@ fn the_last_fault_of_its_kind_waits_for_another_one_that_hides_it() {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn bad_links_of_the_kernels_network_are_valid_and_say_what_made_them_so() {
     let Some(squall) = sandbox_or_skip() else { return };
     let faults = "delay,loss,rate,partition";
@@ -187,6 +191,7 @@ fn bad_links_of_the_kernels_network_are_valid_and_say_what_made_them_so() {
 }
 
 #[test]
+#[ignore = "needs iptables"]
 fn resets_and_cuts_of_clients_are_had_on_the_kernels_network() {
     let Some(squall) = sandbox_or_skip() else { return };
     let faults = "reset,mtu,client-cut";
@@ -246,11 +251,9 @@ fn all_means_links_too_but_where_nothing_can_make_them_bad_and_never_a_forgery()
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn who_has_no_tun_gets_a_run_of_all_on_the_kernels_network() {
     let Some(squall) = sandbox_or_skip() else { return };
-    if !have("unshare") {
-        return skip("unshare is not installed");
-    }
     let script = format!(
         "mount -t tmpfs none /dev/net && exec {} run raft --seed 3 --time 9s --faults all",
         env!("CARGO_BIN_EXE_squall")
@@ -273,6 +276,7 @@ fn who_has_no_tun_gets_a_run_of_all_on_the_kernels_network() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn every_packet_of_a_run_is_written_if_asked() {
     let Some(squall) = switch_or_skip() else { return };
     let run = squall.run(&["run", "--seed", "7", "--time", "2s", "--faults", "none", "--pcap"]);

@@ -170,6 +170,7 @@ fn a_correct_cluster_is_valid_under_its_own_faults_and_keeps_its_other_keys() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_stale_node_of_somebodys_cluster_is_found() {
     let (_cluster, squall) = begin(true);
     let run = finish(start(&squall, &["--time", "4s", "--faults", "none"]));
@@ -193,6 +194,7 @@ fn worker(squall: &Squall) -> i32 {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_fault_ends_whatever_ends_the_run() {
     let (cluster, squall) = begin(false);
     let until_down = || squall.wait_for("the outage", || cluster.n_down() > 0);
@@ -245,6 +247,7 @@ fn what_cannot_be_done_to_such_a_cluster_is_said_before_the_run() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_command_never_goes_on_after_the_process_that_would_end_its_fault() {
     let (cluster, squall) = begin(false);
     // `end` gives the command that hangs all the time that it needs to do harm.
@@ -261,6 +264,7 @@ fn a_command_never_goes_on_after_the_process_that_would_end_its_fault() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_command_that_fails_is_named_with_its_words() {
     let (cluster, squall) = begin(false);
     cluster.describe(&squall, "[fault.outage]\nstart = 'echo key refused >&2; false'\n");

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::common::{exit_code, have, sandbox_or_skip, skip};
+use crate::common::{exit_code, require_python, sandbox_or_skip};
 
 #[test]
 fn the_usual_run_of_raft_is_proved_exported_and_judged_by_a_model() {
@@ -48,6 +48,7 @@ fn the_usual_run_of_raft_is_proved_exported_and_judged_by_a_model() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn each_node_has_a_client_that_only_reads_and_one_that_only_writes() {
     let Some(squall) = sandbox_or_skip() else { return };
     let said = squall.run(&["run", "raft", "--faults=transfer", "--time=4s", "--seed=7"]);
@@ -67,11 +68,10 @@ fn each_node_has_a_client_that_only_reads_and_one_that_only_writes() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn final_reads_leave_a_node_that_calls_itself_the_leader_and_refuses() {
     let Some(squall) = sandbox_or_skip() else { return };
-    if !have("python3") {
-        return skip("python3 is missing");
-    }
+    require_python();
     assert_eq!(exit_code(&squall.run(&["init", "python"])), 0);
     let edit = |name: &str, from: &str, to: &str| {
         let path = squall.folder().join(name);
@@ -104,11 +104,10 @@ for line in sys.stdin:
 "#;
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_trial_counts_an_addition_twice_only_if_it_was_sent_twice() {
     let Some(squall) = sandbox_or_skip() else { return };
-    if !have("python3") {
-        return skip("python3 is missing");
-    }
+    require_python();
     fs::write(squall.folder().join("counter.py"), COUNTER).expect("a file");
     let trial_fails = |words: &str| {
         let run = "run = \"python3 -m http.server -b $IP 7000\"";

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::common::{have, is_left_for_the_night, skip};
+use crate::common::{installed, missing};
 
 /// The folder into which the kernel's package was unpacked.
 const KERNEL: &str = "SQUALL_OLD_KERNEL";
@@ -33,17 +33,15 @@ poweroff -f
 ";
 
 #[test]
+#[ignore = "nightly: needs QEMU and an old kernel"]
 fn a_node_whose_clock_can_be_moved_starts_on_linux_6_1() {
-    if is_left_for_the_night() {
+    if !installed("qemu-system-x86_64", "qemu-system-x86")
+        || !installed("busybox", "busybox-static")
+    {
         return;
     }
-    for program in ["qemu-system-x86_64", "busybox"] {
-        if !have(program) {
-            return skip(&format!("{program} is not installed"));
-        }
-    }
     let Some(package) = std::env::var_os(KERNEL).map(PathBuf::from) else {
-        return skip(&format!("{KERNEL} does not name a folder with linux-image-amd64"));
+        return missing("linux-image-amd64");
     };
     let folder = tempfile::tempdir().expect("a temporary folder");
     let files = folder.path().join("files");

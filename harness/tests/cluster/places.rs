@@ -42,6 +42,7 @@ fn assert_they_exist(squall: &Squall, places: &BTreeSet<String>, commands: &str)
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn every_place_that_a_night_names_exists() {
     let Some(squall) = sandbox_or_skip() else { return };
     let words = format!("fuzz quorum --seed 7 --runs 2 --budget 40s --out night -- {WRONG}");
@@ -55,6 +56,7 @@ fn every_place_that_a_night_names_exists() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn every_place_that_a_gate_or_a_comparison_names_exists() {
     let Some(squall) = sandbox_or_skip() else { return };
     let gate = format!(

@@ -6,9 +6,7 @@
 
 use std::fs;
 
-use crate::common::{
-    Squall, disks_or_skip, exit_code, is_left_for_the_night, is_long, open_fuse, sandbox_or_skip,
-};
+use crate::common::{Squall, disks_or_skip, exit_code, is_long, open_fuse, sandbox_or_skip};
 use serde_json::Value;
 
 /// One for each way to be found: by the clients, by the trace rules on votes, terms, logs,
@@ -43,6 +41,7 @@ fn visit(squall: &Squall, bugs: &str) {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn finds_planted_bugs_and_reports_no_control() {
     let Some(squall) = sandbox_or_skip() else { return };
     let few = if open_fuse().is_ok() { FEW_BUGS } else { FEW_BUGS_WITHOUT_DISKS };
@@ -55,10 +54,8 @@ fn finds_planted_bugs_and_reports_no_control() {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn finds_bugs_of_the_log_by_what_a_disk_without_power_has_left() {
-    if is_left_for_the_night() {
-        return;
-    }
     let Some(squall) = disks_or_skip() else { return };
     visit(&squall, DISK_BUGS);
 }
@@ -79,6 +76,7 @@ fn a_bug_of_another_store_or_of_none_is_a_usage_error() {
 
 /// One counts the new members too early, and one keeps a change that was taken back.
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn clients_see_two_clusters_after_a_leader_was_to_secede() {
     let Some(squall) = sandbox_or_skip() else { return };
     for bug in ["R31", "R32"] {

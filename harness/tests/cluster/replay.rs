@@ -23,6 +23,7 @@ fn run(squall: &Squall, plan: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_majority_is_killed_and_stopped_each_node_with_its_proof_and_the_same_ones_again() {
     let Some(squall) = sandbox_or_skip() else { return };
     let schedule = [
@@ -53,6 +54,7 @@ fn a_majority_is_killed_and_stopped_each_node_with_its_proof_and_the_same_ones_a
 /// At one moment no node both leads and follows: who is struck is what the plan says, not what is
 /// found.
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn who_was_struck_is_struck_again_whoever_leads_by_then() {
     let Some(squall) = sandbox_or_skip() else { return };
     let path = squall.folder().join("plan.toml");

@@ -1,13 +1,12 @@
 //! The main job, end to end, as a user types it: real nodes, real faults, the verdict and the exit
 //! code.
 //!
-//! Runs share the machine's cores, so they take turns; what is asserted never depends on how fast
-//! they are.
+//! Runs share the machine's cores, so they take turns.
 
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::common::{exit_code, sandbox_alone_or_skip, sandbox_or_skip};
+use crate::common::{exit_code, installed, sandbox_alone_or_skip, sandbox_or_skip};
 
 #[test]
 fn a_strict_quorum_under_every_fault_is_valid_and_judged_alike_again() {
@@ -20,6 +19,7 @@ fn a_strict_quorum_under_every_fault_is_valid_and_judged_alike_again() {
         run.stderr
     );
     assert!(run.stdout.contains("VALID"), "{}", run.stdout);
+    assert_eq!(run.stdout.contains("debug build"), cfg!(debug_assertions), "{}", run.stdout);
     let folder = squall.latest();
     let history = fs::read_to_string(folder.join("history.jsonl")).expect("the run left a history");
     for kind in ["partition", "kill", "pause"] {
@@ -84,10 +84,8 @@ fn one_reply_and_one_acknowledgement_are_too_few_and_a_small_witness_shows_it() 
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn versions_of_the_coordinators_own_lose_updates() {
-    if crate::common::is_left_for_the_night() {
-        return;
-    }
     let Some(squall) = sandbox_or_skip() else { return };
     let run = squall.run(&[
         "run",
@@ -104,10 +102,8 @@ fn versions_of_the_coordinators_own_lose_updates() {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn wall_clock_versions_lose_updates_as_soon_as_clocks_differ_and_not_before() {
-    if crate::common::is_left_for_the_night() {
-        return;
-    }
     let Some(squall) = sandbox_or_skip() else { return };
     let same =
         ["run", "--versions", "wall-clock", "--faults", "none", "--seed", "5", "--time", "4s"];
@@ -119,6 +115,7 @@ fn wall_clock_versions_lose_updates_as_soon_as_clocks_differ_and_not_before() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn killing_the_controller_at_any_moment_leaves_nothing_behind() {
     let Some(squall) = sandbox_alone_or_skip() else { return };
     let before = crate::common::host();
@@ -127,15 +124,8 @@ fn killing_the_controller_at_any_moment_leaves_nothing_behind() {
         std::thread::sleep(Duration::from_millis(delay_ms));
         child.kill().expect("the controller can be killed");
         child.wait().expect("the controller can be reaped");
-        let deadline = Instant::now() + Duration::from_secs(5);
-        while !squall.processes().is_empty() {
-            assert!(
-                Instant::now() < deadline,
-                "killed after {delay_ms} ms, still there: {:?}",
-                squall.processes()
-            );
-            std::thread::sleep(Duration::from_millis(2));
-        }
+        let what = format!("the end of all processes, killed after {delay_ms} ms");
+        squall.wait_for(&what, || squall.processes().is_empty());
     }
     assert_eq!(crate::common::host(), before);
 }
@@ -157,6 +147,7 @@ fn ctrl_c_ends_in_order_and_the_prefix_is_judged() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_plan_can_be_printed_changed_and_run() {
     let Some(squall) = sandbox_or_skip() else { return };
     let plan = squall.run(&["plan", "--seed", "9", "--time", "4s", "--faults", "pause"]);
@@ -196,10 +187,11 @@ fn many_runs_stop_at_the_first_violation() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn etcd_keeps_its_promise_for_linearizable_reads_and_breaks_it_for_serializable_ones() {
     let Some(squall) = sandbox_or_skip() else { return };
-    if !crate::common::have("etcd") {
-        return crate::common::skip("etcd is not installed (Debian: apt-get install etcd-server)");
+    if !installed("etcd", "etcd-server") {
+        return;
     }
     let strict =
         squall.run(&["run", "etcd", "--faults", "partition,kill", "--seed", "7", "--time", "12s"]);

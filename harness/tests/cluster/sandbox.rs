@@ -96,6 +96,7 @@ exec sleep 600
 
 /// A wrapper needs the file beside it, and starts a program of another folder.
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_program_below_tmp_is_shown_with_what_it_needs() {
     let Some(squall) = sandbox_or_skip() else { return };
     let store = squall.folder().join("store");
@@ -116,6 +117,7 @@ fn a_program_below_tmp_is_shown_with_what_it_needs() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_binary_replaced_during_a_run_changes_nothing() {
     let Some(squall) = sandbox_or_skip() else { return };
     let copy = squall.copy_program("squall-copy");

@@ -29,6 +29,7 @@ fn voted_together(squall: &Squall, node: &str, voters: &[&str]) -> bool {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_raft_cluster_grows_by_nodes_that_were_never_there_and_lets_them_go() {
     let Some(squall) = sandbox_or_skip() else { return };
     let schedule = [
@@ -161,6 +162,7 @@ fn a_plan_has_as_many_spare_nodes_as_its_schedule_can_use() {
 
 /// Two voters are left, and the spare one is down when it is to leave. Without it nobody can let it go.
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_spare_node_that_still_votes_is_started_again_after_a_kill() {
     let Some(squall) = sandbox_or_skip() else { return };
     let shrink = json!({"shrink": {"order": ["n1", "n2", "n3"], "to": 1}});
@@ -175,6 +177,7 @@ fn a_spare_node_that_still_votes_is_started_again_after_a_kill() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_leader_that_was_to_secede_removes_nobody_and_leads_again() {
     let Some(squall) = sandbox_or_skip() else { return };
     let secede = json!({"id": 0, "at_ms": 2_000, "for_ms": 1_500, "fault": {"secede": {}}});

@@ -71,6 +71,7 @@ fn a_run_in_racks_loses_racks_and_spines_and_is_valid() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn replicas_are_in_distinct_racks_and_the_nodes_say_so() {
     let Some(squall) = sandbox_or_skip() else { return };
     let said = squall.run(&[
@@ -113,10 +114,8 @@ fn replicas_are_in_distinct_racks_and_the_nodes_say_so() {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn a_plan_is_a_table_that_can_be_written_by_hand() {
-    if crate::common::is_left_for_the_night() {
-        return;
-    }
     let Some(squall) = sandbox_or_skip() else { return };
     let plan = squall.run(&[
         "plan",
@@ -202,6 +201,7 @@ fn rubbish_is_refused_in_a_sentence() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn domains_are_as_far_apart_as_asked_and_a_slow_region_is_slower() {
     if let Err(error) = squall_nemeses::switch::may_open() {
         return crate::common::skip(&error.to_string());

@@ -8,7 +8,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::common::{
-    Squall, exit_code, finish, have, is_left_for_the_night, sandbox_or_skip, skip,
+    Squall, exit_code, finish, installed, missing, require_python, sandbox_or_skip,
 };
 
 /// A committed transaction: its steps as `[f, key, value]`.
@@ -130,6 +130,7 @@ fn anomalies(committed: &[Steps]) -> BTreeSet<&'static str> {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn transactions_of_the_raft_store_are_serial_under_faults() {
     for workload in ["list-append", "rw-register", "write-skew"] {
         let Some(squall) = sandbox_or_skip() else { return };
@@ -150,6 +151,7 @@ fn transactions_of_the_raft_store_are_serial_under_faults() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn money_and_the_order_of_writes_are_judged_without_a_flag() {
     for (workload, kept) in [
         ("bank", "the bank kept its total"),
@@ -165,6 +167,7 @@ fn money_and_the_order_of_writes_are_judged_without_a_flag() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn each_planted_bug_of_transactions_shows_its_anomaly() {
     for (bug, workload, anomaly) in [
         ("R40", "rw-register", "lost update"),
@@ -180,6 +183,10 @@ fn each_planted_bug_of_transactions_shows_its_anomaly() {
         // What a transaction guards stays right.
         assert!(bug != "R41" || !found.contains("lost update"), "{found:?}");
     }
+}
+
+#[test]
+fn a_planted_fractured_read_of_raft_changes_the_total_of_the_bank() {
     let Some(squall) = sandbox_or_skip() else { return };
     let bank = ["run", "raft", "--seed", "7", "--time", "6s", "--faults", "none", "--bug", "R42"];
     let bank = squall.run(&[&bank[..], &["--workload", "bank"]].concat());
@@ -187,12 +194,10 @@ fn each_planted_bug_of_transactions_shows_its_anomaly() {
 }
 
 #[test]
+#[ignore = "nightly: needs etcd"]
 fn etcd_does_what_its_comparisons_allow() {
-    if crate::common::is_left_for_the_night() {
+    if !installed("etcd", "etcd-server") {
         return;
-    }
-    if !have("etcd") {
-        return skip("etcd is not installed");
     }
     let Some(squall) = sandbox_or_skip() else { return };
     let left = record(&squall, "etcd", &["--workload", "list-append", "--faults", "kill"]);
@@ -201,12 +206,13 @@ fn etcd_does_what_its_comparisons_allow() {
 }
 
 #[test]
+#[ignore = "nightly: needs PostgreSQL"]
 fn postgres_runs_its_transactions_at_the_level_that_the_file_promises() {
-    if is_left_for_the_night() {
+    if !installed("psql", "postgresql") {
         return;
     }
-    if !have("psql") || !Path::new("/usr/lib/postgresql").is_dir() {
-        return skip("PostgreSQL is not installed");
+    if !Path::new("/usr/lib/postgresql").is_dir() {
+        return missing("postgresql");
     }
     // What is not serializable shows it within seconds; what is never does.
     for (promise, workload, anomaly) in [
@@ -231,9 +237,7 @@ fn postgres_runs_its_transactions_at_the_level_that_the_file_promises() {
 
 #[test]
 fn a_node_of_the_maelstrom_exercises_runs_as_it_is() {
-    if !have("python3") {
-        return skip("Python is not installed");
-    }
+    require_python();
     let Some(squall) = sandbox_or_skip() else { return };
     let written = squall.run(&["init", "maelstrom"]);
     assert_eq!(exit_code(&written), 0, "{}", written.text());

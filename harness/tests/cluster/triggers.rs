@@ -3,7 +3,9 @@
 
 use std::fs;
 
-use crate::common::{Squall, disks_or_skip, exit_code, have, play, sandbox_or_skip, skip, stage};
+use crate::common::{
+    Squall, disks_or_skip, exit_code, installed, play, sandbox_or_skip, skip, stage,
+};
 use serde_json::{Value, json};
 
 /// Runs a cluster with this schedule alone and returns the stages of its faults.
@@ -42,6 +44,7 @@ fn a_leader_is_killed_between_its_append_and_its_fsync() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_leader_that_is_to_leave_at_an_append_is_not_kept_there() {
     let Some(squall) = sandbox_or_skip() else { return };
     let at_an_append = |id: u64, at_ms: u64, fault: Value| {
@@ -109,13 +112,14 @@ fn the_disk_of_any_program_holds_the_fsync_at_which_a_fault_strikes() {
         line["kind"] == "fsync" && line["upto"].as_u64() >= append["index"].as_u64()
     };
     assert_eq!(life.iter().find(synced), None, "the node never saw its last fsync return");
-    if crate::common::is_left_for_the_night() {
-        return;
-    }
-    if have("etcd") {
+}
+
+#[test]
+#[ignore = "nightly: needs etcd"]
+fn the_disk_of_etcd_holds_the_fsync_at_which_a_fault_strikes() {
+    let Some(squall) = disks_or_skip() else { return };
+    if installed("etcd", "etcd-server") {
         strike_at_fsyncs(&squall, "etcd");
-    } else {
-        skip("there is no etcd here");
     }
 }
 
@@ -162,45 +166,44 @@ fn strike_at_packets(squall: &Squall, system: &str, to: &str) -> Vec<Value> {
     stages
 }
 
-#[test]
-fn a_packet_on_the_wire_outlives_its_sender_and_not_its_link() {
+fn check_fate_of_held_packets(system: &str) {
     let Some(squall) = sandbox_or_skip() else { return };
     if let Err(error) = fs::OpenOptions::new().read(true).write(true).open("/dev/net/tun") {
         return skip(&format!("no network of ours can be had: {error}"));
     }
-    for system in ["raft", "etcd"] {
-        if system == "etcd" && crate::common::is_left_for_the_night() {
-            continue;
-        }
-        if system == "etcd" && !have("etcd") {
-            skip("there is no etcd here");
-            continue;
-        }
-        let stages = strike_at_packets(&squall, system, "follower");
-        let fate = |id: u64| stage(&stages, id, "healed")["probe"]["packet"].clone();
-        let (of_the_dead, of_the_cut) = (fate(0), fate(1));
-        assert!(of_the_dead["held_us"].as_u64() > Some(0), "{stages:?}");
-        assert_eq!(
-            of_the_dead.get("lost"),
-            None,
-            "it was on the wire when its sender died: {of_the_dead}"
-        );
-        assert_eq!(
-            of_the_cut["lost"], "cut",
-            "it was in the cable when that was cut: {of_the_cut}"
-        );
-        let resolved =
-            fs::read_to_string(squall.latest().join("resolved.json")).expect("resolved.json");
-        let resolved: Value = serde_json::from_str(&resolved).expect("JSON");
-        assert_eq!(resolved["network"], "switch", "such a plan takes the switch by itself");
+    let stages = strike_at_packets(&squall, system, "follower");
+    let fate = |id: u64| stage(&stages, id, "healed")["probe"]["packet"].clone();
+    let (of_the_dead, of_the_cut) = (fate(0), fate(1));
+    assert!(of_the_dead["held_us"].as_u64() > Some(0), "{stages:?}");
+    assert_eq!(
+        of_the_dead.get("lost"),
+        None,
+        "it was on the wire when its sender died: {of_the_dead}"
+    );
+    assert_eq!(of_the_cut["lost"], "cut", "it was in the cable when that was cut: {of_the_cut}");
+    let resolved =
+        fs::read_to_string(squall.latest().join("resolved.json")).expect("resolved.json");
+    let resolved: Value = serde_json::from_str(&resolved).expect("JSON");
+    assert_eq!(resolved["network"], "switch", "such a plan takes the switch by itself");
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_packet_on_the_wire_outlives_its_sender_and_not_its_link() {
+    check_fate_of_held_packets("raft");
+}
+
+#[test]
+#[ignore = "nightly: needs etcd"]
+fn a_packet_of_etcd_on_the_wire_outlives_its_sender_and_not_its_link() {
+    if installed("etcd", "etcd-server") {
+        check_fate_of_held_packets("etcd");
     }
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn a_packet_of_clients_is_held_while_the_harness_asks_and_the_load_goes_on() {
-    if crate::common::is_left_for_the_night() {
-        return;
-    }
     let Some(squall) = sandbox_or_skip() else { return };
     if let Err(error) = fs::OpenOptions::new().read(true).write(true).open("/dev/net/tun") {
         return skip(&format!("no network of ours can be had: {error}"));
@@ -244,6 +247,7 @@ fn a_packet_cannot_be_waited_for_on_the_kernels_network() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_new_leader_is_killed_before_anybody_hears_of_it() {
     let Some(squall) = sandbox_or_skip() else { return };
     let schedule = [
@@ -265,10 +269,8 @@ fn a_new_leader_is_killed_before_anybody_hears_of_it() {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn the_node_with_the_newest_log_is_found_and_a_candidate_only_while_there_is_one() {
-    if crate::common::is_left_for_the_night() {
-        return;
-    }
     let Some(squall) = sandbox_or_skip() else { return };
     let order = json!(["n3", "n2", "n1"]);
     let cut_off = |id: u64| json!({"id": id, "at_ms": 1_500, "for_ms": 3_000, "fault": {"partition": {"shape": {"isolate-one": {"target": {"node": "n1"}}}}}});
@@ -286,6 +288,7 @@ fn the_node_with_the_newest_log_is_found_and_a_candidate_only_while_there_is_one
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_cluster_shrinks_and_grows_back() {
     let Some(squall) = sandbox_or_skip() else { return };
     let order = ["n2", "n1", "n3"];
@@ -309,10 +312,11 @@ fn a_cluster_shrinks_and_grows_back() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_new_leader_of_somebody_elses_program_is_looked_for() {
     let Some(squall) = sandbox_or_skip() else { return };
-    if !have("etcd") {
-        return skip("there is no etcd here");
+    if !installed("etcd", "etcd-server") {
+        return;
     }
     let schedule = [
         json!({"id": 0, "at_ms": 1_500, "for_ms": 500, "when": {"leader-elected": {}}, "fault": {"pause": {"target": "source"}}}),
@@ -327,10 +331,8 @@ fn a_new_leader_of_somebody_elses_program_is_looked_for() {
 }
 
 #[test]
+#[ignore = "nightly: runs a real cluster"]
 fn a_count_of_operations_is_waited_for_as_well_as_can_be() {
-    if crate::common::is_left_for_the_night() {
-        return;
-    }
     let Some(squall) = sandbox_or_skip() else { return };
     let schedule = [
         json!({"id": 0, "at_ms": 1_400, "for_ms": 500, "when": {"operations": {"completed": 400}}, "fault": {"pause": {"target": {"node": "n1"}}}}),
@@ -361,6 +363,7 @@ fn a_count_of_operations_is_waited_for_as_well_as_can_be() {
 
 /// A single node never campaigns again. Among three, a stall of the machine would start an election.
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_fault_that_waits_for_its_role_keeps_no_other_one_waiting_nor_is_that_cut_short() {
     let Some(squall) = sandbox_or_skip() else { return };
     let schedule = [

@@ -5,7 +5,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::common::{Said, disks_or_skip, exit_code, have, skip};
+use crate::common::{Said, disks_or_skip, exit_code, require_python};
 
 /// One node that keeps its data in mapped memory, so that only a write-back brings them to the disk.
 const STORE: &str = r#"
@@ -59,10 +59,7 @@ http.server.ThreadingHTTPServer((sys.argv[1], 8080), Store).serve_forever()
 /// Runs the store through power failures.
 fn run(how: &str) -> Option<Said> {
     let squall = disks_or_skip()?;
-    if !have("python3") {
-        skip("python3 is missing");
-        return None;
-    }
+    require_python();
     let file = squall.folder().join("squall.toml");
     let text = format!(
         "port = 8080\nrun = \"python3 $FILES/store.py $IP {how}\"\n\n[http]\nread = \"GET /$KEY\"\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n"
@@ -83,12 +80,14 @@ fn run(how: &str) -> Option<Said> {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn sync_and_syncfs_make_the_whole_disk_durable() {
     let Some(run) = run("here") else { return };
     assert_eq!(exit_code(&run), 0, "{}", run.text());
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_syncfs_of_another_file_system_makes_nothing_durable() {
     let Some(run) = run("elsewhere") else { return };
     assert_eq!(exit_code(&run), 1, "{}", run.text());

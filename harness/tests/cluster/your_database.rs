@@ -6,14 +6,13 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::common::{LINES, Squall, exit_code, have, open_fuse, play, sandbox_or_skip, skip};
+use crate::common::{
+    LINES, Squall, exit_code, installed, open_fuse, play, require_python, sandbox_or_skip, skip,
+};
 
 /// The program, in a folder with the files of a template.
 fn begin(template: &[&str]) -> Option<Squall> {
-    if !have("python3") {
-        skip("python3 is not installed");
-        return None;
-    }
+    require_python();
     let squall = sandbox_or_skip()?;
     let written = squall.run(&[&["init"], template].concat());
     assert_eq!(exit_code(&written), 0, "{}", written.text());
@@ -30,6 +29,7 @@ fn the_first_two_commands_of_a_newcomer_find_a_bug() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_store_that_keeps_its_promise_is_valid_whoever_asks_it() {
     let Some(squall) = begin(&["python"]) else { return };
     let run = ["run", "python.toml", "--seed", "4", "--time", "9s", "--faults", "kill"];
@@ -38,6 +38,7 @@ fn a_store_that_keeps_its_promise_is_valid_whoever_asks_it() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_store_that_talks_to_its_peers_first_and_looks_up_names_is_waited_for() {
     let Some(squall) = begin(&["python"]) else { return };
     let text = fs::read_to_string(squall.folder().join("python.toml")).expect("a cluster file");
@@ -62,6 +63,7 @@ fn spoil(folder: &Path, from: &str, to: &str) {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_client_that_calls_a_time_out_a_failure_is_found_and_the_right_one_is_not() {
     let Some(squall) = begin(&["python"]) else { return };
     let right = squall.run(&["doctor", "python.toml"]);
@@ -117,6 +119,7 @@ for line in sys.stdin:
 "#;
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn queues_and_locks_are_judged_by_what_the_cluster_file_promises() {
     let Some(squall) = begin(&["python"]) else { return };
     let write = |name: &str, text: &str| {
@@ -174,6 +177,7 @@ http.server.ThreadingHTTPServer(("", 7000), Node).serve_forever()
 "#;
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn clients_go_where_nodes_send_them() {
     let Some(squall) = begin(&["python"]) else { return };
     let file = "port = 7000\nrun = \"exec python3 $FILES/redirects.py\"\n[http]\nread = \"GET /$KEY\"\nwrite = \"\"\"\nPUT /$KEY\n\n$VALUE\"\"\"\n";
@@ -203,6 +207,7 @@ for line in sys.stdin:
 "#;
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn a_client_that_does_transactions_only_is_told_which_workload_it_is_for() {
     let Some(squall) = begin(&["python"]) else { return };
     let file = fs::read_to_string(squall.folder().join("python.toml")).expect("a cluster file");
@@ -218,6 +223,7 @@ fn a_client_that_does_transactions_only_is_told_which_workload_it_is_for() {
 
 /// What a coordinator leaves undecided stays locked until it is back, and nothing is half done.
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn transactions_over_several_nodes_are_whole_while_coordinators_are_killed() {
     let Some(squall) = begin(&["two-phase"]) else { return };
     let words = ["run", "two-phase.toml", "--workload", "bank", "--seed", "5", "--time", "10s"];
@@ -228,6 +234,7 @@ fn transactions_over_several_nodes_are_whole_while_coordinators_are_killed() {
 
 /// Who goes on after a failed fsync leaves a hole in the log, and cannot start after a power failure.
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn the_stores_of_templates_end_at_a_failed_fsync_and_start_again() {
     if let Err(error) = open_fuse() {
         return skip(&format!("cannot mount Squall's disks: {error}"));
@@ -284,9 +291,10 @@ for line in sys.stdin:
 "#;
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_certificate_expires_and_is_renewed() {
-    if !have("openssl") {
-        return skip("openssl is not installed");
+    if !installed("openssl", "openssl") {
+        return;
     }
     let Some(squall) = begin(&["python"]) else { return };
     let file = "port = 7000\ntls = true\nrun = \"exec python3 $FILES/sealed.py\"\nclient = \"python3 sealed-asks.py\"\n";

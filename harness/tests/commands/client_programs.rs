@@ -11,7 +11,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use crate::common::{have, skip};
+use crate::common::require_python;
 
 /// Where a program of `squall init` lies.
 fn program(name: &str) -> PathBuf {
@@ -54,9 +54,7 @@ fn operation(f: &str, node: &str) -> Value {
 
 #[test]
 fn a_redis_master_that_became_a_replica_leaves_a_change_unknown() {
-    if !have("python3") {
-        return skip("python3 is not installed");
-    }
+    require_python();
     serve("127.71.0.1:6379", |mut asked, mut answers| {
         // Each command ends with its last word: `7`, then the 500 ms of WAIT.
         for (last, reply) in
@@ -103,9 +101,7 @@ fn nats_read(address: &'static str, code: u32) -> Value {
 
 #[test]
 fn a_nats_server_that_does_not_know_its_stream_yet_has_not_lost_the_data() {
-    if !have("python3") {
-        return skip("python3 is not installed");
-    }
+    require_python();
     let missing = nats_read("127.71.0.2:4222", 10059);
     assert!(missing["failed"].is_string(), "{missing}");
     let empty = nats_read("127.71.0.3:4222", 10037);
@@ -143,9 +139,7 @@ for line in sys.stdin:
 
 #[test]
 fn a_transaction_that_a_standby_refuses_is_not_done_in_part_when_it_takes_over() {
-    if !have("python3") {
-        return skip("python3 is not installed");
-    }
+    require_python();
     let folder = tempfile::tempdir().expect("a folder");
     let (psql, done) = (folder.path().join("psql"), folder.path().join("done"));
     fs::write(&psql, PSQL.replace("FILE", &format!("{:?}", done.display().to_string())))

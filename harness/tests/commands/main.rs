@@ -16,6 +16,7 @@ mod models;
 mod nights;
 mod plans;
 mod releases;
+mod saved_runs;
 mod sim;
 mod transaction_files;
 mod usage;

@@ -59,3 +59,18 @@ fn what_cannot_be_simulated_is_refused_with_the_reason() {
         assert!(refused.stderr.contains(said), "`{said}`: {}", refused.text());
     }
 }
+
+#[test]
+fn the_zoo_finds_a_planted_bug_in_the_simulator_and_reports_no_control() {
+    let squall = Squall::new();
+    let words = "zoo --bugs R09 --simulated 1 --runs 0 --seed 1 --json";
+    let zoo = squall.run(&words.split(' ').collect::<Vec<_>>());
+    let score: serde_json::Value = serde_json::from_str(&zoo.stdout).expect("the score is JSON");
+    let cards = score["cards"].as_array().expect("a card for each bug and control");
+    let cards: Vec<_> = cards.iter().filter(|card| card["simulated"].is_object()).collect();
+    assert!(cards.len() > 1 && cards[0]["id"] == "R09", "{}", zoo.text());
+    for card in cards {
+        let expected = u64::from(card["control"] == false);
+        assert_eq!(card["simulated"]["hits"], expected, "{card}");
+    }
+}

@@ -1,14 +1,15 @@
 //! What the end-to-end tests share: the program under test, a folder of its own, and looks at the
 //! host.
 
-#![allow(clippy::print_stderr, reason = "a skipped test says so")]
 #![allow(
     dead_code,
+    unused_imports,
     unreachable_pub,
     reason = "each test file is a crate of its own and uses its own part"
 )]
 
 pub mod images;
+mod requirements;
 mod turns;
 
 use std::path::{Path, PathBuf};
@@ -16,6 +17,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
+pub use requirements::{installed, missing, require_python, skip};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use turns::Turn;
@@ -23,17 +25,9 @@ use turns::Turn;
 /// The name and the text of the module by which small stores in Python serve.
 pub const LINES: (&str, &str) = ("lines.py", include_str!("../data/lines.py"));
 
-/// Whether there is time for the tests that take minutes. CI has it every night.
+/// Whether tests try their larger number of cases, as they do in the nightly CI run.
 pub fn is_long() -> bool {
     std::env::var_os("SQUALL_LONG").is_some()
-}
-
-/// Whether a test that takes long is left for the night; says so.
-pub fn is_left_for_the_night() -> bool {
-    if !is_long() {
-        eprintln!("skipped: it takes long; SQUALL_LONG=1 runs it");
-    }
-    !is_long()
 }
 
 /// The program, with a results folder of its own.
@@ -165,11 +159,11 @@ impl Squall {
             .collect()
     }
 
-    /// Waits until `condition` holds.
+    /// Waits until `condition` holds. The limit only ends a test that would hang.
     pub fn wait_for(&self, what: &str, condition: impl Fn() -> bool) {
-        let deadline = Instant::now() + Duration::from_secs(30);
+        let deadline = Instant::now() + Duration::from_secs(120);
         while !condition() {
-            assert!(Instant::now() < deadline, "waited 30 s for {what}");
+            assert!(Instant::now() < deadline, "waited two minutes for {what}");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -291,21 +285,6 @@ pub fn final_readers(squall: &Squall) -> Vec<String> {
     nodes.sort();
     nodes.dedup();
     nodes
-}
-
-/// Says why a test does not run here; in CI that is a failure.
-pub fn skip(why: &str) {
-    // What CI could not install, because the distribution does not have it.
-    let missing = std::env::var("SQUALL_NOT_PACKAGED").unwrap_or_default();
-    let is_excused = missing.split_whitespace().any(|package| why.contains(package));
-    let in_ci = std::env::var_os("CI").is_some_and(|value| value == "true");
-    assert!(is_excused || !in_ci, "skipped in CI: {why}");
-    eprintln!("skipped: {why}");
-}
-
-pub fn have(program: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
 }
 
 /// What a run could leave on the host: links, mounts, cgroups.

@@ -28,19 +28,24 @@ pub(super) fn ask_all<T: Send, A: Send>(
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::sync::{Condvar, Mutex};
+    use std::time::Duration;
 
     use super::*;
 
     #[test]
     fn answers_keep_their_order_and_wait_side_by_side() {
-        let began = Instant::now();
+        let (n_started, changed) = (Mutex::new(0), Condvar::new());
         let slow = |number: u64| {
-            std::thread::sleep(Duration::from_millis(100));
+            let mut n = n_started.lock().unwrap();
+            *n += 1;
+            changed.notify_all();
+            let waited =
+                changed.wait_timeout_while(n, Duration::from_secs(60), |n| *n < THREADS_MAX);
+            assert!(!waited.unwrap().1.timed_out(), "the others did not start meanwhile");
             number * 2
         };
         let answers = ask_all(0..100, slow);
         assert_eq!(answers, (0..100).map(|number| number * 2).collect::<Vec<_>>());
-        assert!(began.elapsed() < Duration::from_secs(5), "one by one it would be 10 s");
     }
 }

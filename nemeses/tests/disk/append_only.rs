@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use squall_nemeses::disk::{Caching, Cut, Operation, Rules, SyncTrouble, Trouble};
 
-use crate::machine::{Machine, skip, with_machine};
+use crate::machine::{Machine, with_machine};
 use crate::program::{find, output};
 use crate::redis::{Client, Redis, prepare};
+use crate::requirements::missing;
 
 /// Its log is one file for all, which grows; nothing rewrites it meanwhile.
 const LOG: [&str; 4] = ["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"];
@@ -23,7 +24,7 @@ fn start(machine: &Machine, fsync: &str) -> Option<Redis> {
     match prepare(&machine.mount, &[&LOG[..], &["--appendfsync", fsync]].concat()) {
         Ok(prepared) => Some(prepared.start()),
         Err(why) => {
-            skip(&why);
+            missing("append_only", &why);
             None
         }
     }
@@ -80,6 +81,7 @@ fn lose(machine: &mut Machine, from: usize, cut: Cut) -> Option<()> {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_power_cut_keeps_what_redis_synced_and_loses_what_it_did_not_to_the_last_write() {
     for rules in [Rules::PosixStrict, Rules::Ext4Ordered] {
         for caching in [Caching::Through, Caching::Back] {
@@ -102,6 +104,7 @@ fn a_power_cut_keeps_what_redis_synced_and_loses_what_it_did_not_to_the_last_wri
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn whatever_tail_a_torn_cut_leaves_the_checker_mends_and_no_promise_is_broken() {
     for rules in [Rules::PosixStrict, Rules::Ext4Ordered] {
         with_machine(rules, Caching::Through, move |machine| {
@@ -129,6 +132,7 @@ fn whatever_tail_a_torn_cut_leaves_the_checker_mends_and_no_promise_is_broken() 
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_new_redis_whose_folder_nobody_synced_is_lost_by_posix_and_not_by_ext4() {
     for (rules, left) in [(Rules::PosixStrict, 0), (Rules::Ext4Ordered, N_SYNCED)] {
         with_machine(rules, Caching::Through, move |machine| {
@@ -139,6 +143,7 @@ fn a_new_redis_whose_folder_nobody_synced_is_lost_by_posix_and_not_by_ext4() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_lying_fsync_breaks_the_promise_of_redis_and_only_while_it_lies() {
     with_machine(Rules::PosixStrict, Caching::Through, |machine| {
         if installed(machine).is_none() {
@@ -172,6 +177,7 @@ fn wait_for_answer(client: &mut Client, what: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_disk_that_takes_no_writes_is_what_redis_complains_of_until_it_takes_them_again() {
     let full = Trouble { full: true, ..Trouble::default() };
     let read_only = Trouble { read_only: true, ..Trouble::default() };
@@ -195,6 +201,7 @@ fn a_disk_that_takes_no_writes_is_what_redis_complains_of_until_it_takes_them_ag
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_redis_that_cannot_keep_its_promise_ends_and_none_that_it_gave_is_broken() {
     let full = Trouble { full: true, ..Trouble::default() };
     let fails = Trouble { sync: Some(SyncTrouble::Fails), ..Trouble::default() };
@@ -224,6 +231,7 @@ fn a_redis_that_cannot_keep_its_promise_ends_and_none_that_it_gave_is_broken() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_slow_disk_makes_every_promise_of_redis_late() {
     const DELAY: Duration = Duration::from_millis(40);
     with_machine(Rules::PosixStrict, Caching::Through, |machine| {

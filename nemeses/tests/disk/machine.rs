@@ -8,6 +8,8 @@ use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 use squall_nemeses::disk::{self, Caching, Cut, Disk, Lost, Rules, Served};
 
+use crate::requirements::skip;
+
 /// Patience with a loaded machine; nothing is measured by it.
 pub(crate) const BOUND: Duration = Duration::from_secs(20);
 
@@ -28,9 +30,10 @@ pub(crate) fn with_machine(
     caching: Caching,
     test: impl FnOnce(&mut Machine) + Send + 'static,
 ) {
+    let name = std::thread::current().name().unwrap_or("a test").to_owned();
     let done = std::thread::spawn(move || {
         if let Err(why) = own_mounts() {
-            return skip(&format!("no disk can be mounted: {why}"));
+            return skip(&name, &format!("no disk can be mounted: {why}"));
         }
         let mut machine = Machine::new(rules, caching);
         test(&mut machine);
@@ -84,9 +87,8 @@ impl Machine {
         self.mount.join(name)
     }
 
-    /// Starts a Python program in the mount's folder; `None`, with a line, where there is no
-    /// Python.
-    pub(crate) fn python(&self, program: &str) -> Option<Child> {
+    /// Starts a Python program in the mount's folder.
+    pub(crate) fn python(&self, program: &str) -> Child {
         let mut command = Command::new("python3");
         command
             .arg("-c")
@@ -94,25 +96,10 @@ impl Machine {
             .current_dir(&self.mount)
             .stdout(Stdio::piped())
             .stdin(Stdio::piped());
-        match command.spawn() {
-            Ok(child) => Some(child),
-            Err(error) => {
-                skip(&format!("no python3: {error}"));
-                None
-            }
-        }
+        command.spawn().expect("the tests need `python3` in PATH")
     }
 }
 
 pub(crate) fn read(path: &Path) -> Vec<u8> {
     std::fs::read(path).unwrap()
-}
-
-/// Says in one line why a test cannot run here; with `CI=true` that is a failure.
-pub(crate) fn skip(why: &str) {
-    assert!(
-        std::env::var_os("CI").is_none_or(|ci| ci != "true"),
-        "this test must run in CI: {why}"
-    );
-    eprintln!("skipped: {why}");
 }

@@ -15,5 +15,7 @@ mod program;
 mod programs;
 #[path = "../support/redis.rs"]
 mod redis;
+#[path = "../support/requirements.rs"]
+mod requirements;
 mod sqlite;
 mod trouble;

@@ -142,7 +142,7 @@ fn write_through_a_map(with_sync: bool, caching: Caching) {
         let program = format!(
             "import mmap\nf=open('m','r+b')\nm=mmap.mmap(f.fileno(),0)\nm[5000:5004]=b'\\2\\2\\2\\2'\n{sync}\nprint('done',flush=True)\ninput()"
         );
-        let Some(mut child) = machine.python(&program) else { return };
+        let mut child = machine.python(&program);
         let mut said = [0; 4];
         child.stdout.as_mut().unwrap().read_exact(&mut said).unwrap();
         assert_eq!(read(&machine.path("m"))[5_000], 2, "a reader sees what the map wrote");
@@ -164,11 +164,9 @@ fn a_shared_map_is_durable_after_msync_and_only_then() {
 #[test]
 fn a_process_that_is_killed_loses_nothing_while_the_power_stays() {
     with_machine(Rules::PosixStrict, Caching::Back, |machine| {
-        let Some(mut child) = machine.python(
+        let mut child = machine.python(
             "f=open('a','wb',buffering=0)\nf.write(b'x'*9000)\nprint('done',flush=True)\ninput()",
-        ) else {
-            return;
-        };
+        );
         let mut said = [0; 4];
         child.stdout.as_mut().unwrap().read_exact(&mut said).unwrap();
         child.kill().unwrap();

@@ -89,6 +89,7 @@ fn refusals() -> Vec<Trouble> {
 }
 
 #[test]
+#[ignore = "waits for a slow disk for a long time"]
 fn sees_that_a_disk_that_refuses_writes_is_slow_and_that_it_is_slow_no_more() {
     with_machine(Rules::PosixStrict, Caching::Through, |machine| {
         let well = Trouble::default();
@@ -147,6 +148,7 @@ fn what_waits_for_a_slow_disk_waits_no_longer_than_it_is_slow() {
 }
 
 #[test]
+#[ignore = "waits for a slow disk for a long time"]
 fn sees_that_one_of_two_slow_faults_is_gone_and_that_it_is_not() {
     with_machine(Rules::PosixStrict, Caching::Through, |machine| {
         let slow = |delay_ms: u64, kib_per_s: u64| Trouble {

@@ -26,24 +26,25 @@ fn survive(
     mode: &str,
     synchronous: &str,
     cut: Cut,
-) -> Option<(usize, usize, String)> {
+) -> (usize, usize, String) {
     for name in ["db", "db-wal", "db-shm", "db-journal"] {
         let _ = std::fs::remove_file(machine.path(name));
     }
-    let mut child = machine.python(&inserter(mode, synchronous))?;
+    let mut child = machine.python(&inserter(mode, synchronous));
     let mut told = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut acked = told.by_ref().take(ACKED).map(Result::unwrap).count();
     child.kill().unwrap();
     child.wait().unwrap();
     acked += told.map_while(Result::ok).count();
     machine.cut_power(cut);
-    let output = machine.python(COUNTER)?.wait_with_output().unwrap();
+    let output = machine.python(COUNTER).wait_with_output().unwrap();
     let said = String::from_utf8(output.stdout).unwrap();
     let (rows, check) = said.trim().split_once(' ').unwrap();
-    Some((acked, rows.parse().unwrap(), check.to_owned()))
+    (acked, rows.parse().unwrap(), check.to_owned())
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn loses_no_commit_where_sqlite_promises_it() {
     for rules in [Rules::PosixStrict, Rules::Ext4Ordered] {
         with_machine(rules, Caching::Through, move |machine| {
@@ -55,10 +56,7 @@ fn loses_no_commit_where_sqlite_promises_it() {
                 ("delete", "extra"),
             ] {
                 for cut in [Cut::Clean, Cut::Torn(1), Cut::Torn(2)] {
-                    let Some((acked, rows, check)) = survive(machine, mode, synchronous, cut)
-                    else {
-                        return;
-                    };
+                    let (acked, rows, check) = survive(machine, mode, synchronous, cut);
                     assert_eq!(check, "ok", "{rules:?} {mode} {synchronous} {cut:?}");
                     // The commit is the removal of the journal, and only `extra` syncs its
                     // directory (sqlite.org/pragma.html#pragma_synchronous).
@@ -78,9 +76,7 @@ fn loses_no_commit_where_sqlite_promises_it() {
 fn loses_commits_where_sqlite_promises_none() {
     with_machine(Rules::PosixStrict, Caching::Through, |machine| {
         for (mode, synchronous) in [("wal", "normal"), ("wal", "off"), ("delete", "off")] {
-            let Some((acked, rows, _)) = survive(machine, mode, synchronous, Cut::Clean) else {
-                return;
-            };
+            let (acked, rows, _) = survive(machine, mode, synchronous, Cut::Clean);
             assert!(rows < acked, "{mode} {synchronous}: {rows} rows are left of {acked}");
         }
     });

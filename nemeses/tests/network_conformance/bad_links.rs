@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use squall_nemeses::effect::{Flow, LinkProber, Meter, Prepared, Seen, Turn};
 use squall_nemeses::link::{Burst, Gate, Pair, Quality, Rate, Reorder};
-use squall_nemeses::links::Shaping;
 
 use super::{BOUND, FLOW, each_network, keeps_order};
 
@@ -56,12 +55,13 @@ fn jitters_without_reordering() {
 #[test]
 fn jitter_after_a_reorder_on_the_same_link_is_even() {
     each_network("bad_links::jitter_after_a_reorder_on_the_same_link_is_even", 2, |wired| {
-        if wired.network.shaping() != Some(Shaping::Netem) {
-            return;
-        }
         let reorder = Some(Reorder { share_ppm: 100_000, by_us: 10_000 });
         let jitter = Quality { delay_us: 30_000, jitter_us: 5_000, ..Quality::default() };
-        wired.apply(&[("n1", "n2", &Quality { reorder, ..Quality::default() })]);
+        let reorder = Quality { reorder, ..Quality::default() };
+        if !wired.takes(&reorder) || !wired.takes(&jitter) {
+            return;
+        }
+        wired.apply(&[("n1", "n2", &reorder)]);
         wired.apply(&[("n1", "n2", &jitter)]);
         // So far apart that none waits for the one before.
         let flow = Flow { n: 60, spacing: Duration::from_millis(20), ..FLOW };

@@ -12,7 +12,7 @@ use squall_nemeses::link::{Pair, Quality, Rate, Reorder};
 
 use crate::is_binomial;
 use crate::support::program::{BOUND, Running, find, output};
-use crate::support::skip;
+use crate::support::requirements::missing;
 use crate::support::wired::{Wired, each_network};
 
 /// Ethernet's largest packet without the headers of IP and of TCP with its time stamps, over the
@@ -24,7 +24,7 @@ fn each(test: &str, quality: &Quality, body: impl Fn(&Wired, &Path)) {
     each_network(test, 2, |wired| match find("iperf3", "iperf3") {
         Ok(iperf3) if wired.takes(quality) => body(wired, &iperf3),
         Ok(_) => {}
-        Err(why) => skip(test, &why),
+        Err(why) => missing(test, &why),
     });
 }
 
@@ -86,6 +86,7 @@ fn well(wired: &Wired) {
 }
 
 #[test]
+#[ignore = "needs iperf3"]
 fn a_rate_is_the_pace_that_iperf3_measures() {
     let quality = Quality {
         rate: Some(Rate { kbit_per_s: 20_000, queue_us: 100_000 }),
@@ -110,6 +111,7 @@ fn a_rate_is_the_pace_that_iperf3_measures() {
 }
 
 #[test]
+#[ignore = "needs iperf3"]
 fn lost_and_damaged_packets_are_sent_again() {
     let share = |loss_ppm, corrupt_ppm| Quality { loss_ppm, corrupt_ppm, ..Quality::default() };
     for quality in [share(30_000, 0), share(0, 30_000)] {
@@ -194,6 +196,7 @@ fn lost_of(line: &str) -> Option<(u32, u32)> {
 }
 
 #[test]
+#[ignore = "needs iperf3"]
 fn lost_datagrams_are_those_that_iperf3_misses() {
     let quality = Quality { loss_ppm: 100_000, ..Quality::default() };
     each("iperf::lost_datagrams_are_those_that_iperf3_misses", &quality, |wired, iperf3| {
@@ -207,6 +210,7 @@ fn lost_datagrams_are_those_that_iperf3_misses() {
 }
 
 #[test]
+#[ignore = "needs iperf3"]
 fn datagrams_that_others_overtake_are_out_of_order_to_iperf3() {
     let quality = Quality {
         reorder: Some(Reorder { share_ppm: 100_000, by_us: 10_000 }),
@@ -245,6 +249,7 @@ fn bytes_of(line: &str) -> Option<f64> {
 }
 
 #[test]
+#[ignore = "needs iperf3"]
 fn a_stream_stands_still_in_a_cut_and_goes_on_after_the_heal() {
     let cut = Quality::cut();
     each(

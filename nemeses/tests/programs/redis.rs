@@ -11,10 +11,11 @@ use squall_nemeses::link::Quality;
 use squall_nemeses::process::{kill, pause, processes_of, resume};
 
 use crate::said;
+use crate::support::inside;
 use crate::support::program::{BOUND, Running, find, until};
 use crate::support::redis::{Prepared, Redis, prepare};
+use crate::support::requirements::missing;
 use crate::support::wired::{Wired, each_network};
-use crate::support::{inside, skip};
 
 /// A server at n2 that others reach; or a line why not.
 fn at_n2(test: &str, wired: &Wired, data: &tempfile::TempDir) -> Option<Redis> {
@@ -24,7 +25,7 @@ fn at_n2(test: &str, wired: &Wired, data: &tempfile::TempDir) -> Option<Redis> {
             Some(prepared.start_by(|command| wired.star.at("n2", || command.spawn().unwrap())))
         }
         Err(why) => {
-            skip(test, &why);
+            missing(test, &why);
             None
         }
     }
@@ -51,6 +52,7 @@ fn start_cli(wired: &Wired, words: &[&str], word: &str) -> Running {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn redis_and_redis_cli_see_a_reset_of_their_connections_and_new_ones_live() {
     const NAME: &str =
         "redis::redis_and_redis_cli_see_a_reset_of_their_connections_and_new_ones_live";
@@ -80,6 +82,7 @@ fn redis_and_redis_cli_see_a_reset_of_their_connections_and_new_ones_live() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn redis_cli_is_refused_by_a_link_that_refuses_and_by_no_other() {
     const NAME: &str = "redis::redis_cli_is_refused_by_a_link_that_refuses_and_by_no_other";
     each_network(NAME, 2, |wired| {
@@ -130,11 +133,12 @@ impl Node {
 fn node(test: &str, data: &tempfile::TempDir, options: &[&str], body: impl FnOnce(Node)) {
     inside(test, || match prepare(data.path(), options) {
         Ok(prepared) => body(Node::start(prepared)),
-        Err(why) => skip(test, &why),
+        Err(why) => missing(test, &why),
     });
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_paused_redis_takes_a_request_and_answers_when_it_is_continued() {
     let data = tempfile::tempdir().unwrap();
     node(
@@ -160,6 +164,7 @@ fn a_paused_redis_takes_a_request_and_answers_when_it_is_continued() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_killed_redis_is_gone_and_keeps_what_it_wrote_while_the_machine_lives() {
     let data = tempfile::tempdir().unwrap();
     let options = ["--appendonly", "yes", "--appendfsync", "no"];
@@ -181,6 +186,7 @@ fn a_killed_redis_is_gone_and_keeps_what_it_wrote_while_the_machine_lives() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_redis_without_descriptors_takes_no_connection_until_it_has_some_again() {
     let data = tempfile::tempdir().unwrap();
     node(
@@ -211,6 +217,7 @@ fn a_redis_without_descriptors_takes_no_connection_until_it_has_some_again() {
 
 #[cfg(target_arch = "x86_64")]
 #[test]
+#[ignore = "needs Redis"]
 fn the_clock_of_redis_is_moved_and_its_keys_expire_by_it() {
     use squall_nemeses::clock::{Page, Skew, spawn};
     const HOUR_MS: i64 = 3_600_000;
@@ -220,7 +227,7 @@ fn the_clock_of_redis_is_moved_and_its_keys_expire_by_it() {
     let prepared = match prepare(data.path(), &[]) {
         Ok(prepared) => prepared,
         Err(why) => {
-            return skip("redis::the_clock_of_redis_is_moved_and_its_keys_expire_by_it", &why);
+            return missing("redis::the_clock_of_redis_is_moved_and_its_keys_expire_by_it", &why);
         }
     };
     let path = page.path().to_owned();

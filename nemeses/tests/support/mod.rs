@@ -13,6 +13,7 @@
 
 pub(crate) mod program;
 pub(crate) mod redis;
+pub(crate) mod requirements;
 pub(crate) mod uml;
 pub(crate) mod wired;
 
@@ -26,6 +27,7 @@ use std::time::Duration;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
+pub(crate) use requirements::skip;
 use squall_nemeses::netlink::Netlink;
 use squall_nemeses::switch::{End, Switch};
 use squall_nemeses::{Target, netns};
@@ -39,7 +41,9 @@ pub(crate) fn inside(test: &str, body: impl FnOnce()) {
         return body();
     }
     let mut again = Command::new(std::env::current_exe().unwrap());
-    again.args(["--exact", test, "--nocapture", "--test-threads=1"]).env(MARK, test);
+    again
+        .args(["--include-ignored", "--exact", test, "--nocapture", "--test-threads=1"])
+        .env(MARK, test);
     match in_namespaces(&mut again).output() {
         Ok(output) => {
             let text =
@@ -49,9 +53,9 @@ pub(crate) fn inside(test: &str, body: impl FnOnce()) {
                 "inside its namespaces, {test} failed:\n{text}"
             );
             for line in text.lines() {
-                if let Some(start) =
-                    ["skipped ", "measured "].iter().find_map(|mark| line.find(mark))
-                {
+                if let Some(start) = line.find("skipped ") {
+                    requirements::print_uncaptured(&line[start..]);
+                } else if let Some(start) = line.find("measured ") {
                     println!("{}", &line[start..]);
                 }
             }
@@ -68,18 +72,6 @@ pub(crate) fn outer_pid(test: &str) -> u32 {
     } else {
         std::process::id()
     }
-}
-
-/// Says in one line why a test cannot run here; with `CI=true` that is a failure.
-pub(crate) fn skip(test: &str, reason: &str) {
-    // What CI could not install, because the distribution does not have it.
-    let missing = std::env::var("SQUALL_NOT_PACKAGED").unwrap_or_default();
-    let is_excused = missing.split_whitespace().any(|package| reason.contains(package));
-    assert!(
-        is_excused || std::env::var_os("CI").is_none_or(|ci| ci != "true"),
-        "{test} must run in CI: {reason}"
-    );
-    println!("skipped {test}: {reason}");
 }
 
 /// Makes a command start in fresh user, network and mount namespaces, as root of them, with its own

@@ -8,6 +8,7 @@ use squall_nemeses::link::{Pair, Quality};
 use squall_nemeses::links::{Links, Shaping};
 use squall_nemeses::{KernelNetwork, Network, NetworkKind, program_folders};
 
+use super::requirements::report_skip;
 use super::{Star, inside, skip};
 
 const SEED: u64 = 7;
@@ -105,8 +106,9 @@ impl Wired {
         let Some(why) = self.network.refuses(&there, quality) else {
             let is_forged = quality.corrupt_past_checksum_ppm > 0;
             if is_forged && self.loses_what_a_queue_changed() {
-                println!(
-                    "skipped on this kernel: it drops every packet that was changed in a queue"
+                report_skip(
+                    "forged packets",
+                    "this kernel drops every packet that NFQUEUE changed",
                 );
                 return false;
             }

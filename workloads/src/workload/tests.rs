@@ -104,6 +104,7 @@ fn no_value_is_written_twice_and_each_tells_its_client() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn every_key_is_shared_by_three_to_ten_clients() {
     for clients in 3..=60 {
         for clients_per_key in 3..=10 {

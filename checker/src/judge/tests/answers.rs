@@ -200,6 +200,7 @@ fn sizes_that_additions_return_are_not_taken_for_elements() {
 }
 
 #[test]
+#[ignore = "a very large input"]
 fn bounds_refute_a_counter_that_many_clients_change_both_ways() {
     let mut text = String::new();
     for kind in ["invoke", "ok"] {

@@ -111,11 +111,13 @@ fn check_zones(operations: usize, widths: &[usize], seeds: u64) {
 }
 
 #[test]
+#[ignore = "a very large input"]
 fn zones_and_the_frontier_agree_on_a_thousand_operations_of_up_to_fifty_clients() {
     check_zones(1_000, &[2, 3, 5, 10, 20, 50], rounds(30).div_ceil(10) as u64);
 }
 
 #[test]
+#[ignore = "a very large input"]
 fn zones_and_the_frontier_agree_on_ten_thousand_operations() {
     check_zones(10_000, &[2, 5, 10, 20], 2);
 }

@@ -76,6 +76,7 @@ fn a_store_keeps_its_level_with_values_that_return() {
 
 /// A register is written while the others are busy, and then shows the value before.
 #[test]
+#[ignore = "a very large input"]
 fn one_old_value_is_found_among_values_that_return() {
     let alone = |time: u64, step: &str| {
         let line = |time: u64, kind: &str| {

@@ -362,6 +362,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "a long sweep"]
     fn clocks_and_power_failures_come_as_often_as_other_kinds() {
         let usual = runs_with("membership").min(runs_with("transfer"));
         for kind in ["clock", "power"] {

@@ -176,8 +176,7 @@ fn a_living_failure_is_seldom_called_gone_and_states_are_right() {
 
 /// The same a thousand times, as the bound of 5 % needs it.
 #[test]
+#[ignore = "nightly: a long sweep"]
 fn a_thousand_histories_of_sixty_nights_keep_the_bound() {
-    if std::env::var_os("SQUALL_LONG").is_some() {
-        check(1_000);
-    }
+    check(1_000);
 }

@@ -70,6 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "a long sweep"]
     fn the_simulator_finds_bugs_that_show_at_once() {
         for bug in [Bug::R09, Bug::R22, Bug::R36] {
             let tally = tally(Subject::Bug(bug), 1, 4).unwrap();
@@ -78,6 +79,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "a long sweep"]
     fn the_simulator_reports_no_control() {
         for subject in [
             Subject::Unmodified(Store::Raft),

@@ -15,6 +15,7 @@ fn reached(words: &str) -> Coverage {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn faults_lead_to_states_that_calm_runs_do_not_reach() {
     let calm = reached("raft --seed 7 --time 6s --faults none");
     let storm = reached("raft --seed 7 --time 6s --faults partition,kill");
@@ -60,6 +61,7 @@ fn a_printed_trace_says_what_the_values_say() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn what_is_called_rare_is_on_the_list() {
     for system in ["raft", "quorum"] {
         let listed = rare_states(system);

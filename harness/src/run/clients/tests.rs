@@ -211,42 +211,42 @@ fn what_could_not_be_sent_did_not_happen() {
     }
 }
 
-/// Stops a client after a moment; it must end within `bound`.
-fn check_stop(client: Scripted, steps: Vec<Turn>, bound: Duration) {
+/// Stops a client as soon as it waits for something, and returns how long it ran.
+fn run_until_stopped(client: Scripted, steps: Vec<Turn>, operation_timeout: Duration) -> Duration {
     let (_folder, recorder) = recorder();
-    let settings =
-        Settings { retry: Retry::None, operation_timeout: Duration::from_millis(500), seed: 7 };
+    let settings = Settings { retry: Retry::None, operation_timeout, seed: 7 };
     let driver =
         Driver::new(Box::new(client), recorder.handle(), Seat { number: 0, of: 10 }, settings);
     let (stopper, stop) = watch::channel(false);
-    let elapsed = runtime().block_on(async {
+    let began = Instant::now();
+    runtime().block_on(async {
         let load = tokio::spawn(drive(driver, Box::new(Listed(steps.into())), 0, stop));
         // One thread: the client runs until it waits for something.
         tokio::task::yield_now().await;
-        let asked = Instant::now();
         stopper.send(true).expect("the client listens");
-        load.await.expect("the client does not panic");
-        asked.elapsed()
+        let ended = tokio::time::timeout(Duration::from_secs(60), load).await;
+        ended.expect("the client stops").expect("the client does not panic");
     });
-    assert!(elapsed < bound, "{elapsed:?}");
+    began.elapsed()
 }
 
+/// Only the stop can end these waits, because their deadline is a day away.
 #[test]
 fn stops_at_once_while_it_waits() {
-    let at_once = Duration::from_millis(250);
-    check_stop(Scripted::default(), vec![Turn::WaitUntil(u64::MAX)], at_once);
+    let a_day = Duration::from_secs(86_400);
+    run_until_stopped(Scripted::default(), vec![Turn::WaitUntil(u64::MAX)], a_day);
     let connecting = Scripted { script: [Act::NeverConnect].into(), ..Scripted::default() };
-    check_stop(connecting, vec![Turn::Ask(Operation::read("k").into())], at_once);
+    run_until_stopped(connecting, vec![Turn::Ask(Operation::read("k").into())], a_day);
 }
 
 #[test]
 fn an_operation_in_flight_keeps_its_deadline() {
     let hanging = Scripted { script: [Act::Hang].into(), ..Scripted::default() };
-    check_stop(
-        hanging,
-        vec![Turn::Ask(Operation::write("k", 1).into()); 3],
-        Duration::from_millis(900),
-    );
+    let performed = Arc::clone(&hanging.performed);
+    let deadline = Duration::from_millis(500);
+    let steps = vec![Turn::Ask(Operation::write("k", 1).into()); 3];
+    assert!(run_until_stopped(hanging, steps, deadline) >= deadline);
+    assert_eq!(performed.load(Ordering::Relaxed), 1, "no further operation begins");
 }
 
 #[test]

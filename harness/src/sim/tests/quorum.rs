@@ -210,6 +210,7 @@ fn is_found_by_clocks(settings: &Settings, seed: u64) -> bool {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn clock_faults_break_versions_that_are_made_of_clocks_and_no_others() {
     let with = |versions, version_read| Settings {
         versions,

@@ -176,6 +176,7 @@ fn increments_that_are_blindly_asked_again_are_found_to_happen_twice() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn what_is_sent_again_accuses_no_sound_store() {
     // An element that is blindly added again is there twice, like an increment.
     let sound = [

@@ -382,11 +382,13 @@ async fn ask(client: &mut dyn StoreClient, operation: Operation, deadline: Durat
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn a_real_etcd_is_started_asked_paused_and_killed() {
     let etcd = match Etcd::open(Settings { nodes: 1, serializable: false }) {
         Ok(etcd) => etcd,
         Err(reason) => {
-            assert!(std::env::var("CI").as_deref() != Ok("true"), "cannot run in CI: {reason:#}");
+            let not_packaged = std::env::var("SQUALL_NOT_PACKAGED").unwrap_or_default();
+            assert!(not_packaged.contains("etcd-server"), "{reason:#}");
             let _ = writeln!(std::io::stderr(), "skipped: {reason:#}");
             return;
         }

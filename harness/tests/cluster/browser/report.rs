@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::chromium::Browser;
 use super::{HOSTILE, WIDTHS};
-use crate::common::{Squall, exit_code, have, skip};
+use crate::common::{Squall, exit_code, installed};
 
 /// A run whose every name is this text, with a stale read under a partition.
 fn run_of(name: &str) -> String {
@@ -65,9 +65,10 @@ const READY: &str = "document.documentElement.dataset.ready ?? null";
 const SHOWN: &str = "['canvas', '.stage svg'].map((one) => getComputedStyle(document.querySelector(one)).display).join()";
 
 #[test]
+#[ignore = "needs Chromium"]
 fn the_report_can_be_walked_by_keyboard_and_by_links() {
-    if !have("chromium") {
-        return skip("`chromium` is not installed");
+    if !installed("chromium", "chromium") {
+        return;
     }
     let squall = Squall::new();
     let page = page(&squall, "plain", &run_of("k3"));
@@ -97,9 +98,10 @@ fn the_report_can_be_walked_by_keyboard_and_by_links() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn hostile_text_in_a_report_stays_text() {
-    if !have("chromium") {
-        return skip("`chromium` is not installed");
+    if !installed("chromium", "chromium") {
+        return;
     }
     let squall = Squall::new();
     let page = page(&squall, "hostile", &run_of(HOSTILE));
@@ -131,9 +133,10 @@ fn hostile_text_in_a_report_stays_text() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn a_report_stands_without_its_operations_without_scripts_and_on_paper() {
-    if !have("chromium") {
-        return skip("`chromium` is not installed");
+    if !installed("chromium", "chromium") {
+        return;
     }
     let squall = Squall::new();
     let page = page(&squall, "still", &run_of("k3"));

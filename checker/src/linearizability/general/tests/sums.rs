@@ -96,6 +96,7 @@ fn many_clients_may_add_amounts_of_many_sizes() {
 }
 
 #[test]
+#[ignore = "a very large input"]
 fn rare_reads_of_a_counter_decide_in_spite_of_many_unknown_outcomes() {
     let mut chance = ChaCha8Rng::seed_from_u64(33);
     for amount_max in [1, 9] {

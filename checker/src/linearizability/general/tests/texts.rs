@@ -309,6 +309,7 @@ fn what_was_appended_once_is_read_once_and_by_nobody_before() {
 
 /// As many appends as in no search: 100,000 on one key, read whole now and then.
 #[test]
+#[ignore = "a very large input"]
 fn many_appends_take_one_pass() {
     let mut operations = Vec::new();
     let mut held = String::new();

@@ -41,16 +41,19 @@ fn correct_runs(seeds: std::ops::Range<u64>) {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn correct_runs_break_nothing() {
     correct_runs(0..350);
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn more_correct_runs_break_nothing() {
     correct_runs(350..700);
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn still_more_correct_runs_break_nothing() {
     correct_runs(700..1_050);
 }
