@@ -20,7 +20,6 @@ pub(crate) fn exact_or_skip() -> Option<Squall> {
     let line = said.stdout.lines().find(|line| line.starts_with("exact replay"));
     let line = line.expect("the doctor says whether it can be");
     if !line.contains(": yes") {
-        println!("{line}");
         missing("qemu-system-x86");
         return None;
     }

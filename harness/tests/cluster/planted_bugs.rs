@@ -6,7 +6,9 @@
 
 use std::fs;
 
-use crate::common::{Squall, disks_or_skip, exit_code, is_long, open_fuse, sandbox_or_skip};
+use crate::common::{
+    Squall, disks_or_skip, exit_code, finish, is_long, open_fuse, sandbox_or_skip,
+};
 use serde_json::Value;
 
 /// One for each way to be found: by the clients, by the trace rules on votes, terms, logs,
@@ -74,23 +76,40 @@ fn a_bug_of_another_store_or_of_none_is_a_usage_error() {
     }
 }
 
+/// Whether clients see a history that is not linearizable in a run of `secede`. The final reads of
+/// a split cluster can time out for minutes, so the run is cut short if it has shown that before.
+fn clients_see_a_violation(squall: &Squall, bug: &str, seed: u32) -> bool {
+    let words = format!(
+        "run raft --bug {bug} --seed {seed} --time 8s --faults secede --fault-every 2s \
+         --fault-for 600ms --out {bug}-{seed}"
+    );
+    let mut run = squall.spawn(&words.split(' ').collect::<Vec<_>>());
+    let folder = squall.folder().join(format!("{bug}-{seed}/latest"));
+    let history = || fs::read_to_string(folder.join("history.jsonl")).unwrap_or_default();
+    squall.wait_for("the final reads", || {
+        let history = history();
+        history.contains(r#"{"name":"final"}"#) || history.contains(r#""f":"end""#)
+    });
+    fs::write(squall.folder().join("so-far.jsonl"), history()).expect("a copy");
+    if squall.run(&["check", "so-far.jsonl"]).stdout.contains("is not linearizable") {
+        run.kill().expect("the run can be killed");
+        finish(run);
+        return true;
+    }
+    let run = finish(run);
+    let text = fs::read_to_string(folder.join("verdict.json"));
+    let text = text.unwrap_or_else(|error| panic!("{error}: {}", run.text()));
+    let verdict: Value = serde_json::from_str(&text).expect("the verdict is JSON");
+    let findings = verdict["findings"].as_array().expect("findings");
+    findings.iter().any(|it| it["rule"] == "linearizability" && it["verdict"] == "invalid")
+}
+
 /// One counts the new members too early, and one keeps a change that was taken back.
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn clients_see_two_clusters_after_a_leader_was_to_secede() {
     let Some(squall) = sandbox_or_skip() else { return };
     for bug in ["R31", "R32"] {
-        let shows = |seed: u32| {
-            let words = format!(
-                "run raft --bug {bug} --seed {seed} --time 8s --faults secede --fault-every 2s --fault-for 600ms"
-            );
-            let run = squall.run(&words.split(' ').collect::<Vec<_>>());
-            let text = fs::read_to_string(squall.latest().join("verdict.json"));
-            let text = text.unwrap_or_else(|error| panic!("{error}: {}", run.text()));
-            let verdict: Value = serde_json::from_str(&text).expect("the verdict is JSON");
-            let findings = verdict["findings"].as_array().expect("findings");
-            findings.iter().any(|it| it["rule"] == "linearizability" && it["verdict"] == "invalid")
-        };
-        assert!((1..=4).any(shows), "{bug}");
+        assert!((1..=4).any(|seed| clients_see_a_violation(&squall, bug, seed)), "{bug}");
     }
 }
