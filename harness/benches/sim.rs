@@ -29,8 +29,8 @@ const OPERATIONS_PER_S: u32 = 130;
 /// Seeds of each measurement, unless another number is given: `cargo bench --bench sim -- 10000`.
 const SEEDS: u32 = 200;
 
-/// The word that asks for the zoo instead: `cargo bench --bench sim -- zoo 20`, 20 simulated runs
-/// of each bug and control.
+/// The word that asks for the zoo instead: `cargo bench --features bugs --bench sim -- zoo 20`, 20
+/// simulated runs of each bug and control.
 const ZOO: &str = "zoo";
 
 fn main() {
@@ -88,7 +88,7 @@ fn main() {
 /// Each bug and control with what the simulator makes of it.
 fn visit_zoo(runs: u32) {
     let began_ns = cpu_ns();
-    let all = tally_all(1, runs).expect("a bench holds the bugs");
+    let all = tally_all(1, runs).expect("the zoo needs `cargo bench --features bugs`");
     for (id, tally) in &all {
         println!(
             "{id:<9}  {:>3} of {}  {:?} {:?}",
