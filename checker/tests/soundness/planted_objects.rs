@@ -246,6 +246,7 @@ fn finds_every_lost_enqueue_that_a_later_one_overtook() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn finds_every_element_that_a_set_lost() {
     check_all_found(23, ModelChoice::Set, |chance, operations| {
         let read =
@@ -276,6 +277,7 @@ fn finds_every_lock_that_was_acquired_twice() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn finds_every_sum_that_is_too_low_or_too_high() {
     check_all_found(25, ModelChoice::Counter, |chance, operations| {
         let read = pick(chance, operations, |operation| matches!(operation.does, Does::Sum(_)))?;

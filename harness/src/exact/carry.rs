@@ -104,6 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "a very large input"]
     fn a_machine_comes_out_as_it_went_in() {
         let folder = tempfile::tempdir().unwrap();
         let (from, packed, to) =

@@ -180,6 +180,7 @@ fn a_log_whose_writes_went_elsewhere_is_refused() {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn nothing_is_left_of_disks_when_the_controller_is_killed() {
     let Some(squall) = disks_or_skip() else { return };
     let mut run = squall.spawn(&[

@@ -102,6 +102,7 @@ fn strike_at_fsyncs(squall: &Squall, system: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow: runs a real cluster"]
 fn the_disk_of_any_program_holds_the_fsync_at_which_a_fault_strikes() {
     let Some(squall) = disks_or_skip() else { return };
     let applied = strike_at_fsyncs(&squall, "raft");

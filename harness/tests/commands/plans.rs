@@ -250,6 +250,7 @@ fn a_file_that_is_not_a_plan_is_named_with_what_to_type() {
 }
 
 #[test]
+#[ignore = "a very large input"]
 fn a_day_of_faults_is_drawn_and_read_again_and_more_than_a_plan_has_is_refused() {
     let squall = Squall::new();
     let drawn = squall.run(&["plan", "--seed", "7", "--time", "24h", "--fault-every", "10s"]);

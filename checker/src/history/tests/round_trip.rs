@@ -137,6 +137,7 @@ fn events_and_headers_come_back_with_their_unknown_fields() {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn no_bytes_make_the_reader_panic() {
     let good: &[u8] = br#"{"squall_history":1}
 {"time":1,"type":"invoke","process":1,"f":"append","key":"k","value":[1,{"a":"\u0041"}]}

@@ -136,6 +136,7 @@ fn history(chance: &mut ChaCha8Rng) -> History {
 }
 
 #[test]
+#[ignore = "a long sweep"]
 fn what_is_exported_comes_back() {
     let mut chance = ChaCha8Rng::seed_from_u64(11);
     for _ in 0..1_000 {

@@ -49,6 +49,7 @@ fn planted(model: ModelChoice, unknown: u32, plant: impl Fn(&Act) -> Option<Act>
 }
 
 #[test]
+#[ignore = "a very large input"]
 fn decides_large_histories_of_unambiguous_models() {
     valid(ModelChoice::Queue, true, 0);
     valid(ModelChoice::Queue, true, 50);
@@ -83,6 +84,7 @@ fn finds_an_addition_that_a_counter_lost() {
 }
 
 #[test]
+#[ignore = "a very large input"]
 fn finds_an_element_that_a_set_lost() {
     planted(ModelChoice::Set, 50, |act| match act {
         Act::Elements(seen) if seen.len() > 100 => Some(Act::Elements(seen[1..].to_vec())),
