@@ -45,7 +45,7 @@ pub(crate) fn boot(kernel: &Path, test: &str) -> String {
         .arg(format!("uml_dir={}", folder.path().display()))
         .arg(format!("init={}", init.display()))
         .arg(format!("{INIT}=1"))
-        .args(["--", "--exact", test, "--nocapture", "--test-threads=1"])
+        .args(["--", "--ignored", "--exact", test, "--nocapture", "--test-threads=1"])
         // Its memory is a file there; elsewhere that would be a disk's.
         .env("TMPDIR", "/dev/shm")
         .stdin(Stdio::null())
