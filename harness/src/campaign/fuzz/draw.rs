@@ -376,7 +376,12 @@ mod tests {
         let all: Vec<String> = (0..400).map(|number| of(1, number).join(" ")).collect();
         let has = |part: &str| all.iter().any(|words| words.contains(part));
         let choices = [FAULTS, CLIENTS, QUORUM, RAFT, ETCD, TRANSACTIONS].concat();
-        for (_, part) in choices.iter().filter(|(_, part)| !part.is_empty()) {
+        // An ordinary user may lack `/dev/fuse`, and is then not offered runs of disk faults alone.
+        let is_refused = |part: &str| {
+            let words = ["raft", "--faults", part].map(String::from);
+            of_words(&words).is_ok_and(|plan| !is_possible_here(&plan))
+        };
+        for (_, part) in choices.iter().filter(|(_, part)| !part.is_empty() && !is_refused(part)) {
             assert!(has(part), "`{part}` is never drawn");
         }
         for wrong in ["--r 1", "local", "--no-write-back", "wall-clock", "serializable", "blind"] {
