@@ -184,8 +184,11 @@ fn a_stalled_burner_does_not_prove_that_a_quota_is_gone() {
         shell
     };
     let seems_healed = || prove_cpu(&group.node, None, stalled, Duration::ZERO).unwrap().ok;
+    let seems_limited = || prove_cpu(&group.node, Some(20), stalled, Duration::ZERO).unwrap().ok;
+    assert!(!seems_limited());
     group.node.limit_cpu(Some(20)).unwrap();
     assert!(!seems_healed());
+    assert!(seems_limited());
     assert!(prove_cpu(&group.node, Some(20), || group.worker("burn"), BOUND).unwrap().ok);
     group.node.limit_cpu(None).unwrap();
     assert!(seems_healed());

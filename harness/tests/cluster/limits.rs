@@ -91,7 +91,6 @@ fn limits_bite_and_heal_and_leave_no_group() {
     for probe in probes("cpu", "probed") {
         let (cpu, figure) =
             (&probe["cpu"], |name: &str| probe["cpu"][name].as_u64().expect("a figure"));
-        assert!(figure("throttled") > 0, "{cpu}");
         assert!(
             figure("cpu_us") * 2 < figure("wall_us"),
             "a burner under quota got half a processor: {cpu}"

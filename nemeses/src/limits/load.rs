@@ -41,7 +41,8 @@ const LAST_TO_GO: &str = "0";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Burnt {
-    /// With a limit: whether the group was throttled. Without: whether no quota was enforced.
+    /// With a limit: whether the kernel enforced it and the burner stayed within it. Without: whether
+    /// no quota was enforced.
     pub ok: bool,
     /// The limit, in percent of one processor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -115,7 +116,7 @@ fn join(doors: &[PathBuf]) -> Result<()> {
 
 /// Proves a limit on time, or that there is none. `burner` starts a process that does [`burn`] for
 /// [`BURN`] and prints the microseconds it got; it is started again until the limit shows, at most
-/// for `bound`, as on a busy machine a burner may not get even its quota.
+/// for `bound`.
 ///
 /// # Errors
 /// If the burner cannot be started or says nothing, or the kernel does not tell of the group.
@@ -135,17 +136,23 @@ pub fn prove_cpu(
             .output()
             .map_err(Error::system("start a burner"))?;
         let cpu_us = String::from_utf8_lossy(&said.stdout).trim().parse();
-        let cpu_us = cpu_us.map_err(|_| {
+        let cpu_us: u64 = cpu_us.map_err(|_| {
             Error::Unusable(format!("a burner ended with {} and no figure", said.status))
         })?;
         let throttled = group.times_throttled()?.saturating_sub(before);
+        let wall_us = us(start.elapsed());
+        // A busy machine may give the group less than its quota. It is then never throttled, but the
+        // kernel still counts the periods in which it enforces the quota.
+        let is_enforced = group.enforced_periods()? > periods_before;
         let ok = match percent {
-            Some(_) => throttled > 0,
-            // A stalled burner is not throttled even under a quota, but its periods are counted.
-            None => throttled == 0 && group.enforced_periods()? == periods_before,
+            Some(percent) => {
+                let is_within_quota = cpu_us <= wall_us.saturating_mul(u64::from(percent)) / 100;
+                throttled > 0 || (is_enforced && is_within_quota)
+            }
+            None => throttled == 0 && !is_enforced,
         };
         if ok || began.elapsed() >= bound {
-            return Ok(Burnt { ok, percent, throttled, cpu_us, wall_us: us(start.elapsed()) });
+            return Ok(Burnt { ok, percent, throttled, cpu_us, wall_us });
         }
     }
 }
