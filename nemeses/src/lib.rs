@@ -71,6 +71,7 @@ pub mod process;
 mod program;
 pub mod receipt;
 pub mod switch;
+pub mod syscalls;
 mod target;
 pub mod topology;
 mod word;

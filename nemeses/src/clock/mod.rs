@@ -20,7 +20,8 @@
 //! clock began; a time namespace gives each node its own beginning at birth.
 //!
 //! What the redirect cannot reach: programs that ask the kernel directly, which [`count_past`]
-//! tells, and stamps that the kernel itself makes (of files, of datagrams).
+//! tells, and stamps that the kernel itself makes (of files, of datagrams). Deadlines on the moved
+//! clock are handled by [`syscalls`](crate::syscalls).
 //!
 //! - [`Skew`]: what should be wrong with a clock, plain data
 //! - [`Course`], [`Slot`]: what such a clock shows over time, and [`Look`], what a reading of it
@@ -43,6 +44,7 @@ mod redirect;
 mod redirect;
 
 pub use course::Course;
+pub(crate) use page::read_slot;
 pub use page::{Page, Set, true_ns};
 pub use past::Past;
 pub use redirect::{Follower, count_past, spawn, supported};

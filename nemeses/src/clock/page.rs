@@ -113,6 +113,21 @@ impl Page {
     }
 }
 
+/// The slot that is in force in a page's file.
+pub(crate) fn read_slot(page: &File) -> Option<Slot> {
+    let index = || {
+        let mut bytes = [0; 4];
+        page.read_exact_at(&mut bytes, INDEX_AT).ok().map(|()| u32::from_le_bytes(bytes))
+    };
+    loop {
+        let (before, mut slot) = (index()?, [0; SLOT_BYTES]);
+        page.read_exact_at(&mut slot, slot_at(before)).ok()?;
+        if index()? == before {
+            return Some(Slot::parse(&slot));
+        }
+    }
+}
+
 fn slot_at(index: u32) -> u64 {
     SLOTS_AT + u64::from(index % 2) * SLOT_BYTES as u64
 }

@@ -73,6 +73,11 @@ impl Slot {
         self.drift_q32 == 0 && self.phases_q64 == 0
     }
 
+    /// Whether it shows the true time.
+    pub(crate) fn is_right(&self) -> bool {
+        self.is_steady() && self.offset_ns == 0
+    }
+
     /// What a reading of the clock proves.
     #[must_use]
     pub fn look(&self, reading: &Reading) -> Look {
@@ -109,7 +114,6 @@ impl Slot {
     }
 
     /// What lies in a page.
-    #[cfg(test)]
     pub(super) fn parse(bytes: &[u8; SLOT_BYTES]) -> Slot {
         let field = |place: usize| {
             let mut field = [0; 8];

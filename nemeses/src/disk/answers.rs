@@ -5,16 +5,19 @@ use std::ffi::OsString;
 use std::io;
 use std::time::{Duration, SystemTime};
 
-use fuser::{FileAttr, FileType, Generation, INodeNo, ReplyAttr, ReplyEmpty, ReplyEntry};
+use fuser::{
+    Errno, FileAttr, FileType, Generation, INodeNo, ReplyAttr, ReplyEmpty, ReplyEntry, ReplyXattr,
+};
 
 use super::core::Core;
+use super::hidden::is_probe;
 use super::inode::{Inode, Kind};
 
 /// How long the kernel may believe what we told it: nobody but the kernel changes anything.
 pub(super) const BELIEVED: Duration = Duration::from_secs(3_600);
 
 pub(super) fn listing(core: &Core, dir: u64) -> io::Result<Vec<(u64, FileType, OsString)>> {
-    let entries = core.entries(dir)?.into_iter();
+    let entries = core.entries(dir)?.into_iter().filter(|(_, name)| !is_probe(name));
     entries.map(|(ino, name)| Ok((ino, file_type(core.inode(ino)?), name))).collect()
 }
 
@@ -63,6 +66,16 @@ pub(super) fn answer_empty(reply: ReplyEmpty, done: io::Result<()>) {
 pub(super) fn answer_entry(reply: ReplyEntry, made: io::Result<FileAttr>) {
     match made {
         Ok(made) => reply.entry(&BELIEVED, &made, Generation(0)),
+        Err(error) => reply.error(error.into()),
+    }
+}
+
+/// Answers with an extended attribute or a list of names. A `size` of 0 asks for its length.
+pub(super) fn answer_xattr(reply: ReplyXattr, size: u32, bytes: io::Result<Vec<u8>>) {
+    match bytes {
+        Ok(bytes) if size == 0 => reply.size(u32::try_from(bytes.len()).unwrap_or(u32::MAX)),
+        Ok(bytes) if bytes.len() > size as usize => reply.error(Errno::ERANGE),
+        Ok(bytes) => reply.data(&bytes),
         Err(error) => reply.error(error.into()),
     }
 }

@@ -4,13 +4,18 @@ use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use fuser::{FileType, INodeNo, ReplyEmpty, ReplyEntry, Request};
+use fuser::{
+    FileHandle, FileType, FopenFlags, Generation, INodeNo, ReplyCreate, ReplyEmpty, ReplyEntry,
+    Request,
+};
 
 use super::answers::{answer_empty, answer_entry, attributes};
 use super::core::{BLOCK, Core, errno};
 use super::gate::{Act, Job, Wants};
+use super::hidden::cache_time;
 use super::inode::{Kind, Owner};
 use super::serve::{Caching, Shared};
 use super::trouble::Operation;
@@ -19,7 +24,7 @@ use super::trouble::Operation;
 pub(super) struct Requests {
     pub(super) shared: Arc<Shared>,
     /// Of which age of the disk the mount is.
-    age: u64,
+    pub(super) age: u64,
     pub(super) caching: Caching,
     /// What each open directory showed when its reading began.
     pub(super) listings: Mutex<Listings>,
@@ -46,14 +51,14 @@ impl Requests {
         work: impl FnOnce(&mut Core) -> io::Result<T> + Send + 'static,
         answer: impl FnOnce(io::Result<T>) + Send + 'static,
     ) {
-        self.on_disk_after(None, asked_by, asked, work, answer);
+        self.on_disk_after(None, is_of_node(asked_by), asked, work, answer);
     }
 
     /// The same for what is first asked about, if `act` says what it is and to which file.
     pub(super) fn on_disk_after<T: 'static>(
         &self,
         act: Option<(Act, PathBuf)>,
-        asked_by: &Request,
+        of_node: bool,
         asked: Asked,
         work: impl FnOnce(&mut Core) -> io::Result<T> + Send + 'static,
         answer: impl FnOnce(io::Result<T>) + Send + 'static,
@@ -67,7 +72,7 @@ impl Requests {
                 || (trouble.packed && asked.needs > self.shared.room()).then_some(libc::ENOSPC);
             trouble.error(asked.operation, asked.grows).or_else(no_room)
         });
-        let (shared, age, of_node) = (Arc::clone(&self.shared), self.age, is_of_node(asked_by));
+        let (shared, age) = (Arc::clone(&self.shared), self.age);
         if failure.is_some() {
             self.shared.count_failure(of_node);
         }
@@ -116,23 +121,60 @@ impl Requests {
         self.shared.when_synced(of_node, Some(ino.0), Box::new(job));
     }
 
+    /// Whether the probe's file does not exist for this request. A probe that runs in the node's own pid
+    /// namespace cannot be told from the node, so nothing is hidden before a probe has come from outside.
+    pub(super) fn hides_probe_from(&self, request: &Request) -> bool {
+        if !is_of_node(request) {
+            self.shared.has_outside_probe.store(true, Ordering::Relaxed);
+        }
+        is_of_node(request) && self.shared.has_outside_probe.load(Ordering::Relaxed)
+    }
+
     /// Names a new inode and answers with it.
     pub(super) fn make(
         &self,
-        asked_by: &Request,
+        (asked_by, owner): (&Request, fuser::Owner),
         parent: INodeNo,
         name: &OsStr,
         kind: Kind,
         mode: u32,
         reply: ReplyEntry,
     ) {
-        let (name, owner) = (name.to_owned(), owner_of(asked_by));
+        let (name, owner) = (name.to_owned(), Owner { uid: owner.uid, gid: owner.gid });
         let work = move |core: &mut Core| {
             let ino = core.create(parent.0, &name, kind, mode)?;
             core.give(ino, parent.0, owner)?;
             attributes(core, ino)
         };
         self.on_disk(asked_by, Asked::new_name(), work, |made| answer_entry(reply, made));
+    }
+
+    /// Creates and opens a file, with or without a name, and answers with it.
+    pub(super) fn create_file(
+        &self,
+        (asked_by, owner): (&Request, fuser::Owner),
+        parent: INodeNo,
+        name: Option<&OsStr>,
+        mode: u32,
+        reply: ReplyCreate,
+    ) {
+        let (cached, name) = (cache_time(name.unwrap_or_default()), name.map(OsStr::to_owned));
+        let work = move |core: &mut Core| {
+            let ino = match name {
+                Some(name) => core.create(parent.0, &name, Kind::File, mode)?,
+                None => core.create_unnamed(mode)?,
+            };
+            core.give(ino, parent.0, Owner { uid: owner.uid, gid: owner.gid })?;
+            core.open_inode(ino)?;
+            attributes(core, ino)
+        };
+        self.on_disk(asked_by, Asked::new_name(), work, move |made| match made {
+            Ok(made) => {
+                let handle = FileHandle(made.ino.0);
+                reply.created(&cached, &made, Generation(0), handle, FopenFlags::empty());
+            }
+            Err(error) => reply.error(error.into()),
+        });
     }
 
     pub(super) fn quick<T>(&self, work: impl FnOnce(&mut Core) -> io::Result<T>) -> io::Result<T> {
@@ -170,11 +212,6 @@ impl Asked {
     pub(super) fn to_write(moves: u64, grows: bool) -> Asked {
         Asked { grows, needs: moves.div_ceil(BLOCK) * BLOCK, moves, ..Asked::of(Operation::Write) }
     }
-}
-
-/// Who owns what this request makes.
-pub(super) fn owner_of(request: &Request) -> Owner {
-    Owner { uid: request.uid(), gid: request.gid() }
 }
 
 /// Whether a process of the node asks. The kernel gives pids as the mount's own pid namespace has

@@ -1,9 +1,10 @@
 //! One file, directory or link, without its names.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::File;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -34,6 +35,9 @@ impl Owner {
     }
 }
 
+/// Extended attributes by name.
+pub(super) type Xattrs = BTreeMap<OsString, Vec<u8>>;
+
 /// One inode.
 #[derive(Debug)]
 pub(super) struct Inode {
@@ -42,9 +46,13 @@ pub(super) struct Inode {
     pub(super) mode: u16,
     /// Whose it is.
     pub(super) owner: Owner,
-    /// Those a power cut leaves, and the sequence of the first change since; `None` if they are the
-    /// same.
-    pub(super) durable_mode: Option<(u16, u64)>,
+    /// Its extended attributes.
+    pub(super) xattrs: Xattrs,
+    /// The mode and the extended attributes that a power cut leaves, and the sequence of the first
+    /// change since; `None` if they are the same.
+    pub(super) durable_metadata: Option<(u16, Xattrs, u64)>,
+    /// When it got its last name.
+    pub(super) named: Instant,
     /// Length of a file, in bytes.
     pub(super) length: u64,
     /// How many names it has.
@@ -71,7 +79,9 @@ impl Inode {
             kind,
             mode,
             owner: Owner::ours(),
-            durable_mode: None,
+            xattrs: Xattrs::new(),
+            durable_metadata: None,
+            named: Instant::now(),
             length: 0,
             links: 1,
             open: 0,
@@ -83,6 +93,13 @@ impl Inode {
             modified: now,
             changed: now,
         }
+    }
+
+    /// To be called before the mode or an extended attribute changes.
+    pub(super) fn before_metadata_change(&mut self, sequence: u64) {
+        self.touched = sequence;
+        self.changed = now();
+        self.durable_metadata.get_or_insert_with(|| (self.mode, self.xattrs.clone(), sequence));
     }
 
     pub(super) fn is_directory(&self) -> bool {

@@ -27,6 +27,7 @@ mod core;
 mod dice;
 mod forget;
 mod gate;
+mod hidden;
 mod inode;
 mod mount;
 mod names;
@@ -38,12 +39,14 @@ mod store;
 mod trouble;
 mod unsynced;
 pub mod whole;
+mod write;
 
 #[cfg(test)]
 mod tests;
 
 pub use self::core::Flip;
 pub use self::core::Lost;
+pub use self::core::LostFile;
 pub use gate::Act;
 pub use mount::{mount, open_device, share, unmount};
 pub use rules::{Cut, Rules};

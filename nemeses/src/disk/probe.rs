@@ -280,6 +280,19 @@ impl Probe {
         make().map_err(Error::system(format!("write a probe on the disk of {}", self.node)))
     }
 
+    /// Makes everything durable that the node has written so far, as `sync` does.
+    ///
+    /// # Errors
+    /// What the disk said.
+    pub fn flush(&self) -> Result<()> {
+        let shared = self.disk.shared();
+        let open_files = shared.core().open_files();
+        // Closing a file writes back what the node has changed in mapped memory.
+        open_files.iter().for_each(|file| drop(File::open(self.path("").join(file))));
+        let flushed = shared.sync_whole(shared.age());
+        flushed.map_err(Error::system(format!("flush the disk of {}", self.node)))
+    }
+
     /// Writes what a power cut has to take, and gives what it has to keep. Ends the use of the
     /// mount.
     ///

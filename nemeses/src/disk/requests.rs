@@ -3,25 +3,27 @@
 use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, PoisonError};
+use std::sync::PoisonError;
 use std::time::SystemTime;
 
 use fuser::{
     BsdFileFlags, Errno, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
-    KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow,
-    WriteFlags,
+    KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
+    Request, TimeOrNow, WriteFlags,
 };
 
 use super::answers::{
-    BELIEVED, answer_attributes, answer_empty, answer_entry, attributes, listing,
+    answer_attributes, answer_empty, answer_entry, answer_xattr, attributes, listing,
 };
-use super::asked::{Asked, Requests, is_of_node, owner_of};
-use super::core::{Astray, BLOCK, Core, errno};
+use super::asked::{Asked, Requests, is_of_node};
+use super::core::{BLOCK, Core, errno};
 use super::gate::Act;
+use super::hidden::{cache_time, is_probe};
 use super::inode::{Kind, now};
 use super::serve::Caching;
 use super::trouble::Operation;
+use super::write::Write;
 
 /// Longest write that the kernel sends in one request, in bytes.
 const WRITE_BYTES_MAX: u32 = 1 << 20;
@@ -29,6 +31,9 @@ const WRITE_BYTES_MAX: u32 = 1 << 20;
 impl Filesystem for Requests {
     fn init(&mut self, _request: &Request, config: &mut KernelConfig) -> io::Result<()> {
         let _ = config.set_max_write(WRITE_BYTES_MAX);
+        // Without it the kernel asks for `security.capability` before every write. The mount is
+        // `nosuid`, so there are no privileges to remove.
+        let _ = config.add_capabilities(InitFlags::FUSE_HANDLE_KILLPRIV_V2);
         if self.caching == Caching::Back {
             let refused = config.add_capabilities(InitFlags::FUSE_WRITEBACK_CACHE);
             refused.map_err(|_| {
@@ -41,12 +46,50 @@ impl Filesystem for Requests {
         Ok(())
     }
 
-    fn lookup(&self, _request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let found = self.quick(|core| {
-            let ino = core.lookup(parent.0, name)?;
-            attributes(core, ino)
-        });
-        answer_entry(reply, found);
+    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        if is_probe(name) && self.hides_probe_from(request) {
+            return reply.error(Errno::ENOENT);
+        }
+        match self.quick(|core| attributes(core, core.lookup(parent.0, name)?)) {
+            Ok(found) => reply.entry(&cache_time(name), &found, Generation(0)),
+            Err(error) => reply.error(error.into()),
+        }
+    }
+
+    fn setxattr(
+        &self,
+        request: &Request,
+        ino: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _position: u32,
+        reply: ReplyEmpty,
+    ) {
+        let (name, value) = (name.to_owned(), value.to_vec());
+        let work = move |core: &mut Core| core.set_xattr(ino.0, &name, Some(value), flags);
+        self.on_disk(request, Asked::new_name(), work, |set| answer_empty(reply, set));
+    }
+
+    fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let name = name.to_owned();
+        let work = move |core: &mut Core| core.set_xattr(ino.0, &name, None, libc::XATTR_REPLACE);
+        self.on_disk(request, Asked::of(Operation::Names), work, |set| answer_empty(reply, set));
+    }
+
+    fn getxattr(
+        &self,
+        _request: &Request,
+        ino: INodeNo,
+        name: &OsStr,
+        size: u32,
+        reply: ReplyXattr,
+    ) {
+        answer_xattr(reply, size, self.quick(|core| core.xattr(ino.0, name)));
+    }
+
+    fn listxattr(&self, _request: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
+        answer_xattr(reply, size, self.quick(|core| core.xattr_names(ino.0)));
     }
 
     fn getattr(
@@ -75,6 +118,7 @@ impl Filesystem for Requests {
         _flags_changed: Option<SystemTime>,
         _backed_up: Option<SystemTime>,
         _flags: Option<BsdFileFlags>,
+        _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
         let time = |time: TimeOrNow| match time {
@@ -116,6 +160,7 @@ impl Filesystem for Requests {
         mode: u32,
         umask: u32,
         _device: u32,
+        owner: Owner,
         reply: ReplyEntry,
     ) {
         let kind = match mode & libc::S_IFMT {
@@ -123,7 +168,7 @@ impl Filesystem for Requests {
             kind @ (libc::S_IFIFO | libc::S_IFSOCK) => Kind::Special(kind),
             _ => return reply.error(Errno::EPERM),
         };
-        self.make(request, parent, name, kind, mode & !umask, reply);
+        self.make((request, owner), parent, name, kind, mode & !umask, reply);
     }
 
     fn mkdir(
@@ -133,9 +178,10 @@ impl Filesystem for Requests {
         name: &OsStr,
         mode: u32,
         umask: u32,
+        owner: Owner,
         reply: ReplyEntry,
     ) {
-        self.make(request, parent, name, Kind::Directory, mode & !umask, reply);
+        self.make((request, owner), parent, name, Kind::Directory, mode & !umask, reply);
     }
 
     fn symlink(
@@ -144,18 +190,23 @@ impl Filesystem for Requests {
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
+        owner: Owner,
         reply: ReplyEntry,
     ) {
-        self.make(request, parent, name, Kind::Link(target.into()), 0o777, reply);
+        self.make((request, owner), parent, name, Kind::Link(target.into()), 0o777, reply);
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let act = self.asked_act(request, Act::Remove, (parent, Some(name)));
         let name = name.to_owned();
         let work = move |core: &mut Core| core.remove(parent.0, &name, false);
-        self.on_disk_after(act, request, Asked::of(Operation::Names), work, |removed| {
-            answer_empty(reply, removed)
-        });
+        self.on_disk_after(
+            act,
+            is_of_node(request),
+            Asked::of(Operation::Names),
+            work,
+            |removed| answer_empty(reply, removed),
+        );
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -174,6 +225,7 @@ impl Filesystem for Requests {
         to: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let act = self.asked_act(request, Act::Rename, (to, Some(new_name)));
@@ -187,9 +239,13 @@ impl Filesystem for Requests {
                 _ => Err(errno(libc::EINVAL)),
             }
         };
-        self.on_disk_after(act, request, Asked::of(Operation::Names), work, |renamed| {
-            answer_empty(reply, renamed)
-        });
+        self.on_disk_after(
+            act,
+            is_of_node(request),
+            Asked::of(Operation::Names),
+            work,
+            |renamed| answer_empty(reply, renamed),
+        );
     }
 
     fn link(
@@ -208,7 +264,14 @@ impl Filesystem for Requests {
         self.on_disk(request, Asked::new_name(), work, |linked| answer_entry(reply, linked));
     }
 
-    fn open(&self, request: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(
+        &self,
+        request: &Request,
+        ino: INodeNo,
+        flags: OpenFlags,
+        _kill_suid_gid: bool,
+        reply: ReplyOpen,
+    ) {
         let is_to_write = flags.0 & libc::O_ACCMODE != libc::O_RDONLY;
         if is_to_write && self.shared.trouble().is_some_and(|trouble| trouble.read_only) {
             self.shared.count_failure(is_of_node(request));
@@ -228,25 +291,25 @@ impl Filesystem for Requests {
         mode: u32,
         umask: u32,
         _flags: i32,
+        _kill_suid_gid: bool,
+        owner: Owner,
         reply: ReplyCreate,
     ) {
-        let (name, owner) = (name.to_owned(), owner_of(request));
-        let work = move |core: &mut Core| {
-            let ino = core.create(parent.0, &name, Kind::File, mode & !umask)?;
-            core.give(ino, parent.0, owner)?;
-            core.open_inode(ino)?;
-            attributes(core, ino)
-        };
-        self.on_disk(request, Asked::new_name(), work, |made| match made {
-            Ok(made) => reply.created(
-                &BELIEVED,
-                &made,
-                Generation(0),
-                FileHandle(made.ino.0),
-                FopenFlags::empty(),
-            ),
-            Err(error) => reply.error(error.into()),
-        });
+        self.create_file((request, owner), parent, Some(name), mode & !umask, reply);
+    }
+
+    fn tmpfile(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        mode: u32,
+        umask: u32,
+        _flags: i32,
+        _kill_suid_gid: bool,
+        owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        self.create_file((request, owner), parent, None, mode & !umask, reply);
     }
 
     fn read(
@@ -284,51 +347,9 @@ impl Filesystem for Requests {
         _lock: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let count = u32::try_from(data.len()).unwrap_or(u32::MAX);
-        let write = move |core: &mut Core, data: &[u8]| {
-            core.write(ino.0, offset, data)?;
-            if flags.0 & libc::O_DSYNC == 0 {
-                Ok(())
-            } else {
-                core.sync(ino.0, flags.0 & libc::O_SYNC != libc::O_SYNC)
-            }
-        };
-        let answer = move |written: io::Result<()>| match written {
-            Ok(()) => reply.written(count),
-            Err(error) => reply.error(error.into()),
-        };
-        // What the kernel writes back was written earlier: no kill takes that back.
-        let is_own = !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
-        let act = is_own.then(|| self.asked_act(request, Act::Write, (ino, None))).flatten();
-        let trouble = self.shared.trouble();
-        if trouble.is_none() && act.is_none() {
-            // The usual way, without a copy of the bytes.
-            return answer(self.quick(|core| write(core, data)));
-        }
-        let trouble = trouble.unwrap_or_default();
-        let end = offset + data.len() as u64;
-        let grows =
-            trouble.full && self.quick(|core| Ok(core.inode(ino.0)?.length < end)).unwrap_or(true);
-        let (data, of_node) = (data.to_vec(), is_of_node(request));
-        let astray = self.shared.goes_astray(&trouble, of_node);
-        let shared = Arc::clone(&self.shared);
-        let work = move |core: &mut Core| {
-            let bytes = data.as_slice();
-            match astray {
-                Some(seed)
-                    if shared.misdirect(
-                        core,
-                        &Astray { ino: ino.0, offset, bytes },
-                        seed,
-                        of_node,
-                    )? =>
-                {
-                    write(core, &[])
-                }
-                _ => write(core, bytes),
-            }
-        };
-        self.on_disk_after(act, request, Asked::to_write(u64::from(count), grows), work, answer);
+        let is_write_back = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let write = Write { ino, offset, data, open_flags: flags.0, is_write_back };
+        self.write_bytes(request, &write, reply);
     }
 
     fn fallocate(

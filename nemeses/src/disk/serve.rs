@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use fuser::{Config, Session, SessionACL};
 
 use super::asked::Requests;
-use super::core::{Astray, Core, Flip, Lost, errno};
+use super::core::{Astray, Core, Flip, Lost, LostFile, errno};
 use super::forget::Forgets;
 use super::gate::{Act, Gate, Job, Later, Wants};
 use super::names::ROOT;
@@ -64,6 +64,8 @@ pub(super) struct Shared {
     busy_until: Mutex<Option<Instant>>,
     /// How long operations of probes waited for others with that, in nanoseconds.
     queued_ns: AtomicU64,
+    /// Whether a probe has asked from outside the node's pid namespace.
+    pub(super) has_outside_probe: AtomicBool,
     gate: Gate,
     later: Later,
     forgets: Forgets,
@@ -89,6 +91,7 @@ impl Disk {
                 limit: AtomicU64::new(u64::MAX),
                 busy_until: Mutex::default(),
                 queued_ns: AtomicU64::new(0),
+                has_outside_probe: AtomicBool::new(false),
                 gate: Gate::default(),
                 later: Later::start()?,
                 forgets: Forgets::start()?,
@@ -219,6 +222,12 @@ impl Disk {
         self.0.age.fetch_add(1, Ordering::AcqRel);
         self.0.gate.abandon();
         core.lose_power(cut).map_err(Error::system("take back what was not durable"))
+    }
+
+    /// The node's files that lost something in the last power cut, the oldest loss first. They are
+    /// returned once.
+    pub fn take_lost_files(&self) -> Vec<LostFile> {
+        std::mem::take(&mut self.0.core().lost_files)
     }
 
     /// Holds the `nth` fsync from now (1 is the next) and all after it, until [`Disk::release`].

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::time::Instant;
 
 use super::dice::Dice;
 use super::rules::Rules;
@@ -48,6 +49,8 @@ pub(super) struct Unsynced {
     /// Sequences of the first and the last resize.
     resized: Option<(u64, u64)>,
     pages: BTreeMap<u64, Page>,
+    /// When the file first changed after it was last durable as a whole.
+    pub(super) since: Instant,
 }
 
 /// What a power cut decides about a file before its sectors are drawn.
@@ -77,6 +80,7 @@ impl Unsynced {
             resized_length: length,
             resized: None,
             pages: BTreeMap::new(),
+            since: Instant::now(),
         }
     }
 

@@ -175,10 +175,8 @@ impl Core {
     pub(in crate::disk) fn set_mode(&mut self, ino: Ino, mode: u32) -> io::Result<()> {
         let sequence = self.next_sequence();
         let inode = self.inode_mut(ino)?;
-        inode.touched = sequence;
-        inode.durable_mode.get_or_insert((inode.mode, sequence));
+        inode.before_metadata_change(sequence);
         inode.mode = mode_bits(mode);
-        inode.changed = now();
         if inode.kind == Kind::File {
             let mode = inode.mode;
             self.store.set_mode(ino, mode)?;

@@ -120,7 +120,7 @@ impl Core {
     }
 
     /// All files that have bytes and a name, in order of their paths.
-    fn files(&self) -> Vec<(PathBuf, Ino)> {
+    pub(super) fn files(&self) -> Vec<(PathBuf, Ino)> {
         let mut files = Vec::new();
         let mut folders = vec![(PathBuf::new(), ROOT)];
         while let Some((at, dir)) = folders.pop() {

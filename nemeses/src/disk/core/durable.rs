@@ -22,13 +22,13 @@ impl Core {
         if is_directory {
             if self.rules == Rules::PosixStrict {
                 let done = self.names.commit_directory(ino);
-                self.inode_mut(ino)?.durable_mode = None;
+                self.inode_mut(ino)?.durable_metadata = None;
                 self.forget_steps(&done);
             }
             return Ok(());
         }
         if !only_data {
-            self.inode_mut(ino)?.durable_mode = None;
+            self.inode_mut(ino)?.durable_metadata = None;
         }
         self.commit_bytes(ino)
     }
@@ -41,7 +41,7 @@ impl Core {
         }
         self.commit_names()?;
         for inode in self.inodes_but(apart) {
-            inode.durable_mode = None;
+            inode.durable_metadata = None;
             inode.unsynced =
                 inode.unsynced.take().and_then(|unsynced| unsynced.commit(inode.length));
         }
@@ -105,7 +105,7 @@ impl Core {
         let done = self.names.commit_all();
         let bytes_first = bytes_first(&done);
         for (ino, inode) in &mut self.inodes {
-            inode.durable_mode = None;
+            inode.durable_metadata = None;
             let before = bytes_first.get(ino).copied().unwrap_or(0);
             let concerned = before > 0
                 || inode.unsynced.as_ref().is_some_and(|unsynced| unsynced.resized().is_some());

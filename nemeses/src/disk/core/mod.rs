@@ -15,9 +15,11 @@ mod damage;
 mod durable;
 mod naming;
 mod power;
+mod xattrs;
 
 pub use self::damage::Flip;
 pub(in crate::disk) use self::damage::{Astray, Stale};
+pub use self::power::LostFile;
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -64,6 +66,8 @@ pub(in crate::disk) struct Core {
     committed: u64,
     /// Successful syncs make nothing durable.
     pub(in crate::disk) lies: bool,
+    /// What the last power cut took from the node's files.
+    pub(in crate::disk) lost_files: Vec<LostFile>,
 }
 
 /// An error number as an error.
@@ -86,6 +90,7 @@ impl Core {
             sequence: 0,
             committed: 0,
             lies: false,
+            lost_files: Vec::new(),
         };
         core.import(ROOT, Path::new(""), &mut BTreeMap::new())?;
         Ok(core)

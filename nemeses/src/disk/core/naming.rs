@@ -4,6 +4,7 @@
 use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use super::{Core, errno, mode_bits};
 use crate::disk::inode::{Inode, Kind};
@@ -44,6 +45,14 @@ impl Core {
         Ok(ino)
     }
 
+    /// Creates a file without a name (`O_TMPFILE`), which must be opened at once.
+    pub(in crate::disk) fn create_unnamed(&mut self, mode: u32) -> io::Result<Ino> {
+        let inode = Inode { links: 0, ..Inode::new(Kind::File, mode_bits(mode)) };
+        let ino = self.enter(inode);
+        self.store.create(ino).inspect_err(|_| drop(self.inodes.remove(&ino)))?;
+        Ok(ino)
+    }
+
     /// Gives a file another name.
     pub(in crate::disk) fn link(&mut self, ino: Ino, dir: Ino, name: &OsStr) -> io::Result<()> {
         let slot = self.free_slot(dir, name)?;
@@ -52,7 +61,8 @@ impl Core {
         }
         self.store.show_file(ino, &self.path(&slot)?)?;
         self.step(vec![Edit { slot, before: None, after: Some(ino) }], false, None)?;
-        self.inode_mut(ino)?.links += 1;
+        let inode = self.inode_mut(ino)?;
+        (inode.links, inode.named) = (inode.links + 1, Instant::now());
         self.touch(dir);
         Ok(())
     }
@@ -115,6 +125,7 @@ impl Core {
             Edit { slot: to.clone(), before: replaced, after: Some(ino) },
         ];
         self.step(edits, is_directory, replaced.map(|_| ino))?;
+        self.inode_mut(ino)?.named = Instant::now();
         if let Some(old) = replaced {
             self.inode_mut(old)?.links -= 1;
             self.forget_unused(old);

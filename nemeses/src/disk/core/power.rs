@@ -5,14 +5,37 @@ use std::ffi::OsString;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use super::contents::fill;
 use super::{Core, Lost, bytes_first, errno};
 use crate::disk::dice::Dice;
+use crate::disk::hidden::is_probe;
 use crate::disk::inode::Kind;
 use crate::disk::names::{Ino, ROOT, Slot, Step};
 use crate::disk::rules::{Cut, Rules};
-use crate::disk::unsynced::Verdict;
+use crate::disk::unsynced::{SECTOR, Verdict};
+
+/// What a power cut took from one file.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[non_exhaustive]
+pub struct LostFile {
+    /// Its path below the mount before the cut.
+    pub path: String,
+    /// How many bytes it lost; its length if it lost its name.
+    pub bytes: u64,
+    /// How long before the cut the oldest change was made that was not durable, in milliseconds.
+    pub age_ms: u64,
+    /// Whether it has lost this name, and not only bytes.
+    pub lost_name: bool,
+}
+
+impl LostFile {
+    fn new(path: &Path, bytes: u64, since: Instant, lost_name: bool) -> LostFile {
+        let age_ms = u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
+        LostFile { path: path.to_string_lossy().into_owned(), bytes, age_ms, lost_name }
+    }
+}
 
 impl Core {
     /// Cuts the power: what is not durable goes, as far as `cut` says, and all handles with it.
@@ -45,7 +68,18 @@ impl Core {
                 .count() as u64,
             survived: surviving.iter().filter(|step| !step.edits.is_empty()).count() as u64,
         };
+        let files = self.files_of_node();
         let reached = self.names.lose(&kept);
+        // Each file is listed once: by the name that it lost, or else by its bytes.
+        let (left, mut lost_files, mut paths) = (self.files_of_node(), Vec::new(), BTreeMap::new());
+        for (path, ino) in files {
+            let inode = self.inode(ino)?;
+            if left.get(&path) == Some(&ino) {
+                paths.insert(ino, path);
+            } else {
+                lost_files.push(LostFile::new(&path, inode.length, inode.named, true));
+            }
+        }
         let gone: Vec<Ino> =
             self.inodes.keys().filter(|ino| !reached.contains_key(ino)).copied().collect();
         for ino in gone {
@@ -54,13 +88,15 @@ impl Core {
         for (&ino, inode) in &mut self.inodes {
             inode.links = reached.get(&ino).copied().unwrap_or(0);
             (inode.open, inode.file, inode.truncated) = (0, None, false);
-            if let Some((mode, first)) = inode.durable_mode.take() {
+            if let Some((mode, xattrs, first)) = inode.durable_metadata.take() {
                 let keeps = if self.rules == Rules::Ext4Ordered {
                     first < journal_ends
                 } else {
                     dice.keeps()
                 };
-                inode.mode = if keeps { inode.mode } else { mode };
+                if !keeps {
+                    (inode.mode, inode.xattrs) = (mode, xattrs);
+                }
             }
             let Some(unsynced) = inode.unsynced.take() else { continue };
             let verdict = Verdict {
@@ -71,6 +107,16 @@ impl Core {
                 rules: self.rules,
             };
             let image = unsynced.lose(inode.length, &verdict, &mut dice);
+            // A sector counts whole, unless the file only lost its end.
+            let overwritten = image.writes.iter().map(|(offset, bytes)| {
+                image.length.min(inode.length).saturating_sub(*offset).min(bytes.len() as u64)
+            });
+            let bytes = match inode.length.saturating_sub(image.length) {
+                0 => overwritten.sum(),
+                cut_off => cut_off + overwritten.filter(|bytes| *bytes >= SECTOR).sum::<u64>(),
+            };
+            let path = paths.get(&ino).filter(|_| bytes > 0);
+            lost_files.extend(path.map(|path| LostFile::new(path, bytes, unsynced.since, false)));
             lost.sectors += image.sectors_lost;
             lost.survived +=
                 unsynced.written_sectors() - image.sectors_lost.min(unsynced.written_sectors());
@@ -84,7 +130,14 @@ impl Core {
         // What is left is durable, so nothing has to wait for a journal.
         self.committed = self.sequence;
         self.show_all()?;
+        lost_files.sort_by_key(|file| std::cmp::Reverse(file.age_ms));
+        self.lost_files = lost_files;
         Ok(lost)
+    }
+
+    /// All files but the probe's, by path.
+    fn files_of_node(&self) -> BTreeMap<PathBuf, Ino> {
+        self.files().into_iter().filter(|(path, _)| !is_probe(path.as_os_str())).collect()
     }
 
     /// Of two versions of a length or a page we have only the newest: where the end of an ordered

@@ -2,19 +2,18 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::fd::{FromRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use super::paths;
 use crate::error::{Error, Result};
+use crate::syscalls::listener::{Listener, Rule};
 
-/// The architecture by which the kernel names system calls here (`AUDIT_ARCH_*` in
-/// `linux/audit.h`): the number of the ELF machine, 64 bits, little-endian.
-#[cfg(target_arch = "x86_64")]
-const ARCHITECTURE: u32 = 62 | 0xC000_0000;
-#[cfg(target_arch = "aarch64")]
-const ARCHITECTURE: u32 = 183 | 0xC000_0000;
+/// The calls that sync a whole disk.
+pub(crate) fn rules() -> [Rule; 2] {
+    [libc::SYS_sync, libc::SYS_syncfs].map(|number| Rule { number, conditions: Vec::new() })
+}
 
 /// Has the kernel hold each `sync` and `syncfs` of this thread and of all that it starts from now
 /// on, until the descriptor's holder answers. Threads that run already are not concerned.
@@ -22,50 +21,8 @@ const ARCHITECTURE: u32 = 183 | 0xC000_0000;
 /// # Errors
 /// If the kernel is older than 5.0, or if a container's engine listens already.
 pub fn catch() -> Result<OwnedFd> {
-    let both =
-        [libc::SYS_sync, libc::SYS_syncfs].map(|number| u32::try_from(number).expect("small"));
-    let load = |at: usize| instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, at as u32);
-    let jump = |to: u32, hit: u8, miss: u8| {
-        instruction(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, hit, miss, to)
-    };
-    let answer = |answer: u32| instruction(libc::BPF_RET | libc::BPF_K, 0, 0, answer);
-    let mut filter = [
-        load(std::mem::offset_of!(libc::seccomp_data, arch)),
-        jump(ARCHITECTURE, 0, 3),
-        load(std::mem::offset_of!(libc::seccomp_data, nr)),
-        jump(both[0], 2, 0),
-        jump(both[1], 1, 0),
-        answer(libc::SECCOMP_RET_ALLOW),
-        answer(libc::SECCOMP_RET_USER_NOTIF),
-    ];
-    // Signals which a program gets often, as Go's do, would begin the call again each time.
-    // Kernels before 5.19 have no other way.
-    let patient =
-        libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
-    install(&mut filter, patient)
-        .or_else(|_| install(&mut filter, libc::SECCOMP_FILTER_FLAG_NEW_LISTENER))
-        .map_err(Error::system("hear of `sync` and `syncfs`"))
-}
-
-fn instruction(code: u32, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
-    libc::sock_filter { code: u16::try_from(code).expect("BPF's codes have 16 bits"), jt, jf, k }
-}
-
-#[allow(unsafe_code, reason = "no safe wrapper exists for seccomp(2)")]
-fn install(filter: &mut [libc::sock_filter], flags: libc::c_ulong) -> io::Result<OwnedFd> {
-    let program = libc::sock_fprog {
-        len: u16::try_from(filter.len()).expect("a short filter"),
-        filter: filter.as_mut_ptr(),
-    };
-    // SAFETY: the kernel copies the program, which outlives the call, and writes nothing.
-    let listener = unsafe {
-        libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program)
-    };
-    match i32::try_from(listener) {
-        // SAFETY: with NEW_LISTENER the call returns a new descriptor, which nobody else has.
-        Ok(listener) if listener >= 0 => Ok(unsafe { OwnedFd::from_raw_fd(listener) }),
-        _ => Err(io::Error::last_os_error()),
-    }
+    let listener = Listener::install(&rules(), false).and_then(|it| it.try_clone_fd());
+    listener.map_err(Error::system("hear of `sync` and `syncfs`"))
 }
 
 /// Starts the thread that writes back what the kernel holds of files, whenever `asked` brings their

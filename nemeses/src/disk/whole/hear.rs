@@ -1,8 +1,8 @@
 //! In the disk's server: answers the calls that were caught.
 
 use std::fs;
-use std::io::{self, Read};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::io::{self, Read, Write};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use crate::disk::core::errno;
 use crate::disk::mount::KIND;
 use crate::disk::serve::{Disk, Shared};
 use crate::error::{Error, Result};
+use crate::syscalls::listener::{Call, Listener};
 
 /// How long the last process of a node may take to end after its init. Kernels before 5.9 do not
 /// say when it has.
@@ -34,9 +35,18 @@ impl Disk {
     /// # Errors
     /// If there are no more threads.
     pub fn heed_syncs(&self, caught: Caught) -> Result<()> {
+        self.heed_calls(caught, None)
+    }
+
+    /// The same for a listener from [`syscalls::intercept`](crate::syscalls::intercept). All calls
+    /// other than `sync` and `syncfs` are sent to `forward`.
+    ///
+    /// # Errors
+    /// If there are no more threads.
+    pub fn heed_calls(&self, caught: Caught, forward: Option<UnixStream>) -> Result<()> {
         let (shared, age) = (self.shared(), self.shared().age());
         let thread = std::thread::Builder::new().name("disk-syncs".into()).spawn(move || {
-            Heeder { shared, age, calls: caught.calls.into(), init: caught.init }.run()
+            Heeder { shared, age, calls: caught.calls.into(), init: caught.init, forward }.run()
         });
         thread.map(drop).map_err(Error::system("start the thread that heeds `sync`"))
     }
@@ -46,16 +56,21 @@ struct Heeder {
     shared: Arc<Shared>,
     /// The age of the disk in which the mount began.
     age: u64,
-    calls: Arc<OwnedFd>,
+    calls: Listener,
     init: UnixStream,
+    forward: Option<UnixStream>,
 }
 
 impl Heeder {
     fn run(mut self) {
         while self.waits_for_call() {
             // A call whose thread was killed meanwhile is gone: the next one, then.
-            if let Ok(call) = receive(&self.calls) {
-                self.heed(&call);
+            match self.calls.receive() {
+                Ok(call) if [libc::SYS_sync, libc::SYS_syncfs].contains(&call.number) => {
+                    self.heed(call)
+                }
+                Ok(call) => self.forward(call),
+                Err(_) => {}
             }
         }
         // A dying init closes its files before the kernel kills what is below it. Were `calls`
@@ -82,13 +97,24 @@ impl Heeder {
         }
     }
 
-    fn heed(&mut self, call: &libc::seccomp_notif) {
-        let can_fail = i64::from(call.data.nr) == libc::SYS_syncfs;
-        let (calls, id) = (Arc::clone(&self.calls), call.id);
-        // The kernel takes a descriptor from the lower half of the argument.
-        if can_fail && !is_of_disk(call.pid, call.data.args[0] as u32) {
-            // Another file system is meant, or none: the kernel does what was asked.
-            return answer(&calls, id, 0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE);
+    /// Sends a call to the node's init, with the thread's number in the node's pid namespace.
+    fn forward(&mut self, call: Call) {
+        let status =
+            fs::read_to_string(format!("/proc/{}/status", call.thread)).unwrap_or_default();
+        let numbers =
+            status.lines().find_map(|line| line.strip_prefix("NSpid:")).unwrap_or_default();
+        let thread = numbers.split_whitespace().nth(1).and_then(|number| number.parse().ok());
+        let bytes = Call { thread: thread.unwrap_or(call.thread), ..call }.to_bytes();
+        if self.forward.as_mut().is_none_or(|socket| socket.write_all(&bytes).is_err()) {
+            self.calls.pass_to_kernel(&call);
+        }
+    }
+
+    fn heed(&mut self, call: Call) {
+        let (can_fail, calls) = (call.number == libc::SYS_syncfs, self.calls.clone());
+        if can_fail && !is_of_disk(call.thread, call.int(0)) {
+            // Another file system is meant, or none.
+            return calls.pass_to_kernel(&call);
         }
         // With its init the program ends, too.
         let Some(written) = self.write_back() else { return };
@@ -99,8 +125,8 @@ impl Heeder {
             // take any answer for a promise. It waits until it is killed.
             if synced.is_ok() || shared.age() == age {
                 let error = synced.err().filter(|_| can_fail);
-                let number = error.map_or(0, |error| error.raw_os_error().unwrap_or(libc::EIO));
-                answer(&calls, id, -number, 0);
+                let number = error.map(|error| error.raw_os_error().unwrap_or(libc::EIO));
+                calls.answer(&call, number.map_or(Ok(0), Err));
             }
         };
         self.shared.when_synced(true, None, Box::new(sync));
@@ -115,28 +141,9 @@ impl Heeder {
     }
 }
 
-#[allow(unsafe_code, reason = "no safe wrapper exists for this request")]
-fn answer(calls: &OwnedFd, id: u64, error: i32, flags: libc::c_ulong) {
-    let flags = u32::try_from(flags).expect("flags of 32 bits");
-    let response = libc::seccomp_notif_resp { id, val: 0, error, flags };
-    // SAFETY: the kernel reads the response, which outlives the call. If the caller is dead by now,
-    // the request fails, and nobody waits.
-    unsafe { libc::ioctl(calls.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &raw const response) };
-}
-
-#[allow(unsafe_code, reason = "no safe wrapper exists for this request")]
-fn receive(calls: &OwnedFd) -> io::Result<libc::seccomp_notif> {
-    // SAFETY: the type is made of numbers, and the kernel wants it to be zero.
-    let mut call: libc::seccomp_notif = unsafe { std::mem::zeroed() };
-    // SAFETY: the kernel writes one call into the space for one.
-    let received =
-        unsafe { libc::ioctl(calls.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut call) };
-    if received == 0 { Ok(call) } else { Err(io::Error::last_os_error()) }
-}
-
 /// Whether a descriptor of a process leads to the node's disk. Looked up by the mount's number, as
 /// asking the file itself would be a request to the disk.
-fn is_of_disk(pid: u32, descriptor: u32) -> bool {
+fn is_of_disk(pid: u32, descriptor: i32) -> bool {
     let look = || -> io::Result<bool> {
         let about = fs::read_to_string(format!("/proc/{pid}/fdinfo/{descriptor}"))?;
         let field = |name: &str| {

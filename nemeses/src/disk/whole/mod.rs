@@ -14,5 +14,6 @@ mod catch;
 mod hear;
 mod paths;
 
+pub(crate) use catch::rules;
 pub use catch::{catch, write_back_when_asked};
 pub use hear::Caught;

@@ -1,0 +1,54 @@
+//! Extended attributes. They become durable, and are lost, together with the mode of their file.
+
+use std::ffi::OsStr;
+use std::io;
+
+use super::{Core, errno};
+use crate::disk::names::Ino;
+
+/// The name spaces that are stored. Access control lists are not, because nothing would enforce them.
+const NAME_SPACES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
+
+impl Core {
+    /// The value of an attribute.
+    pub(in crate::disk) fn xattr(&self, ino: Ino, name: &OsStr) -> io::Result<Vec<u8>> {
+        check_name(name)?;
+        self.inode(ino)?.xattrs.get(name).cloned().ok_or_else(|| errno(libc::ENODATA))
+    }
+
+    /// The names of all attributes, each followed by a zero byte.
+    pub(in crate::disk) fn xattr_names(&self, ino: Ino) -> io::Result<Vec<u8>> {
+        let names = self.inode(ino)?.xattrs.keys();
+        Ok(names.flat_map(|name| name.as_encoded_bytes().iter().chain(&[0])).copied().collect())
+    }
+
+    /// Sets an attribute, or removes it if there is no `value`. `flags` are those of setxattr(2).
+    pub(in crate::disk) fn set_xattr(
+        &mut self,
+        ino: Ino,
+        name: &OsStr,
+        value: Option<Vec<u8>>,
+        flags: i32,
+    ) -> io::Result<()> {
+        check_name(name)?;
+        match self.inode(ino)?.xattrs.contains_key(name) {
+            true if flags & libc::XATTR_CREATE != 0 => return Err(errno(libc::EEXIST)),
+            false if flags & libc::XATTR_REPLACE != 0 => return Err(errno(libc::ENODATA)),
+            _ => {}
+        }
+        let sequence = self.next_sequence();
+        let inode = self.inode_mut(ino)?;
+        inode.before_metadata_change(sequence);
+        match value {
+            Some(value) => inode.xattrs.insert(name.to_owned(), value),
+            None => inode.xattrs.remove(name),
+        };
+        self.note_in_journal(sequence);
+        Ok(())
+    }
+}
+
+fn check_name(name: &OsStr) -> io::Result<()> {
+    let is_stored = NAME_SPACES.iter().any(|space| name.as_encoded_bytes().starts_with(space));
+    if is_stored { Ok(()) } else { Err(errno(libc::EOPNOTSUPP)) }
+}

@@ -1,0 +1,211 @@
+//! The seccomp filter that holds calls, and the listener at which they are received and answered.
+
+use std::fs::File;
+use std::io;
+use std::mem::offset_of;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::sync::Arc;
+
+/// The architecture by which the kernel names system calls here (`AUDIT_ARCH_*` in
+/// `linux/audit.h`): the number of the ELF machine, 64 bits, little-endian.
+#[cfg(target_arch = "x86_64")]
+const ARCHITECTURE: u32 = 62 | 0xC000_0000;
+#[cfg(target_arch = "aarch64")]
+const ARCHITECTURE: u32 = 183 | 0xC000_0000;
+
+/// A system call that is held if all conditions are true.
+pub(crate) struct Rule {
+    pub(crate) number: libc::c_long,
+    pub(crate) conditions: Vec<Condition>,
+}
+
+/// A condition on the lower half of an argument.
+#[derive(Clone, Copy)]
+pub(crate) enum Condition {
+    /// The bits of `mask` have this value.
+    Bits { argument: usize, mask: libc::c_int, value: libc::c_int },
+    /// It is a pointer that is not null.
+    Given { argument: usize },
+}
+
+/// A call that waits for its answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Call {
+    pub(crate) id: u64,
+    /// The calling thread, in the pid namespace of whoever holds this value.
+    pub(crate) thread: u32,
+    pub(crate) number: libc::c_long,
+    pub(crate) arguments: [u64; 6],
+}
+
+impl Call {
+    /// The size of a forwarded call.
+    pub(crate) const BYTES: usize = 9 * 8;
+
+    /// The call as it is forwarded.
+    pub(crate) fn to_bytes(self) -> Vec<u8> {
+        let head = [self.id, self.thread.into(), self.number.cast_unsigned()];
+        head.into_iter().chain(self.arguments).flat_map(u64::to_ne_bytes).collect()
+    }
+
+    pub(super) fn from_bytes(bytes: &[u8; Call::BYTES]) -> Call {
+        let word = |index: usize| u64::from_ne_bytes(bytes.as_chunks().0[index]);
+        Call {
+            id: word(0),
+            thread: word(1) as u32,
+            number: word(2).cast_signed(),
+            arguments: std::array::from_fn(|index| word(3 + index)),
+        }
+    }
+
+    /// An argument that the kernel takes as an `int`.
+    pub(crate) fn int(&self, argument: usize) -> libc::c_int {
+        (self.arguments[argument] as u32).cast_signed()
+    }
+
+    /// The memory of the calling process.
+    pub(super) fn memory(&self) -> io::Result<File> {
+        File::open(format!("/proc/{}/mem", self.thread))
+    }
+}
+
+/// Where held calls are received and answered.
+#[derive(Clone, Debug)]
+pub(crate) struct Listener(Arc<OwnedFd>);
+
+impl From<OwnedFd> for Listener {
+    fn from(descriptor: OwnedFd) -> Listener {
+        Listener(Arc::new(descriptor))
+    }
+}
+
+impl AsFd for Listener {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+#[allow(unsafe_code, reason = "no safe wrapper exists for the requests of seccomp_unotify(2)")]
+impl Listener {
+    /// Has the kernel hold the matching calls of this thread, and of all that it starts from now on.
+    /// Unless calls are to be `interruptible`, only a fatal signal ends one that was received.
+    pub(crate) fn install(rules: &[Rule], interruptible: bool) -> io::Result<Listener> {
+        let mut filter = compile(rules);
+        let plain = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
+        // Signals which a program gets often, as Go's do, would begin the call again each time.
+        // Kernels before 5.19 have no other way.
+        let patient = plain | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
+        let installed = install(&mut filter, if interruptible { plain } else { patient });
+        installed.or_else(|_| install(&mut filter, plain)).map(Listener::from)
+    }
+
+    /// Another descriptor of it.
+    pub(crate) fn try_clone_fd(&self) -> io::Result<OwnedFd> {
+        self.0.try_clone()
+    }
+
+    /// Waits for the next call.
+    pub(crate) fn receive(&self) -> io::Result<Call> {
+        // SAFETY: the type is made of numbers, and the kernel wants it to be zero.
+        let mut call: libc::seccomp_notif = unsafe { std::mem::zeroed() };
+        // SAFETY: the kernel writes one call into the space for one.
+        let received = unsafe {
+            libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut call)
+        };
+        if received != 0 {
+            return Err(io::Error::last_os_error());
+        }
+        let libc::seccomp_data { nr, args, .. } = call.data;
+        Ok(Call { id: call.id, thread: call.pid, number: nr.into(), arguments: args })
+    }
+
+    /// Lets a call return a value, or fail with an error number.
+    pub(crate) fn answer(&self, call: &Call, result: Result<i32, i32>) {
+        let (val, error) = (result.unwrap_or(0).into(), -result.err().unwrap_or(0));
+        self.send(&libc::seccomp_notif_resp { id: call.id, val, error, flags: 0 });
+    }
+
+    /// Lets the kernel do what a call asks for.
+    pub(crate) fn pass_to_kernel(&self, call: &Call) {
+        let flags = libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32;
+        self.send(&libc::seccomp_notif_resp { id: call.id, val: 0, error: 0, flags });
+    }
+
+    fn send(&self, response: &libc::seccomp_notif_resp) {
+        // SAFETY: the kernel reads the response, which outlives the call. If the caller is dead by now,
+        // the request fails, and nobody waits.
+        unsafe {
+            libc::ioctl(
+                self.0.as_raw_fd(),
+                libc::SECCOMP_IOCTL_NOTIF_SEND,
+                std::ptr::from_ref(response),
+            )
+        };
+    }
+
+    /// Whether a call still waits: a signal may have ended it.
+    pub(super) fn is_waiting(&self, call: &Call) -> bool {
+        // SAFETY: the kernel reads the number, which outlives the call.
+        unsafe {
+            libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_ID_VALID, &raw const call.id)
+                == 0
+        }
+    }
+}
+
+/// The BPF program for these rules. A rule that does not match jumps to the next one.
+fn compile(rules: &[Rule]) -> Vec<libc::sock_filter> {
+    let load = |at: usize| instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, at as u32);
+    let compare = |to: u32, if_equal: u8, if_not: u8| {
+        instruction(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, if_equal, if_not, to)
+    };
+    let answer = |answer: u32| instruction(libc::BPF_RET | libc::BPF_K, 0, 0, answer);
+    let mut filter = vec![
+        load(offset_of!(libc::seccomp_data, arch)),
+        compare(ARCHITECTURE, 1, 0),
+        answer(libc::SECCOMP_RET_ALLOW),
+    ];
+    for Rule { number, conditions } in rules {
+        // What follows a comparison: three instructions for each further condition, and the answer.
+        let to_next_rule = |n_done: usize| (3 * (conditions.len() - n_done) + 1) as u8;
+        filter.push(load(offset_of!(libc::seccomp_data, nr)));
+        filter.push(compare(*number as u32, 0, to_next_rule(0)));
+        for (n_done, condition) in (1..).zip(conditions) {
+            let (argument, mask, comparison) = match *condition {
+                Condition::Bits { argument, mask, value } => {
+                    (argument, mask, compare(value.cast_unsigned(), 0, to_next_rule(n_done)))
+                }
+                Condition::Given { argument } => {
+                    (argument, -1, compare(0, to_next_rule(n_done), 0))
+                }
+            };
+            let and = libc::BPF_ALU | libc::BPF_AND | libc::BPF_K;
+            filter.push(load(offset_of!(libc::seccomp_data, args) + 8 * argument));
+            filter.extend([instruction(and, 0, 0, mask.cast_unsigned()), comparison]);
+        }
+        filter.push(answer(libc::SECCOMP_RET_USER_NOTIF));
+    }
+    filter.push(answer(libc::SECCOMP_RET_ALLOW));
+    filter
+}
+
+fn instruction(code: u32, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
+    libc::sock_filter { code: u16::try_from(code).expect("BPF's codes have 16 bits"), jt, jf, k }
+}
+
+#[allow(unsafe_code, reason = "no safe wrapper exists for seccomp(2)")]
+fn install(filter: &mut [libc::sock_filter], flags: libc::c_ulong) -> io::Result<OwnedFd> {
+    let program = libc::sock_fprog {
+        len: u16::try_from(filter.len()).expect("a short filter"),
+        filter: filter.as_mut_ptr(),
+    };
+    // SAFETY: the kernel copies the program, which outlives the call, and writes nothing.
+    let listener = unsafe {
+        libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program)
+    };
+    match i32::try_from(listener) {
+        // SAFETY: with NEW_LISTENER the call returns a new descriptor, which nobody else has.
+        Ok(listener) if listener >= 0 => Ok(unsafe { OwnedFd::from_raw_fd(listener) }),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
