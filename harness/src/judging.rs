@@ -10,6 +10,7 @@ use anyhow::Result;
 use squall_checker::history::History;
 use squall_checker::judge::{Judgement, Judging, Traces, judge_interpretations, judge_with};
 use squall_checker::trace::NodeTraces;
+use squall_checker::verdict::Verdict;
 
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::judging::JudgeArgs;
@@ -59,11 +60,23 @@ impl Report {
 
 /// Judges a run without a word, and writes all that follows from its history.
 pub(crate) fn judge(folder: &RunFolder) -> Result<()> {
+    of_report(folder, |report, material| store(folder, report, material))
+}
+
+/// The same, but writes nothing unless the history shows a violation. Returns whether it does.
+pub(crate) fn judge_if_invalid(folder: &RunFolder) -> Result<bool> {
+    let mut is_invalid = false;
     of_report(folder, |report, material| {
-        folder.write_judgement(&report.files()).map_err(results_error)?;
-        store_replay(folder, material.history);
-        folder.write_page(&report.page(material)).map_err(results_error)
-    })
+        is_invalid = report.judgement.verdict == Verdict::Invalid;
+        if is_invalid { store(folder, report, material) } else { Ok(()) }
+    })?;
+    Ok(is_invalid)
+}
+
+fn store(folder: &RunFolder, report: &Report, material: &Material<'_>) -> Result<()> {
+    folder.write_judgement(&report.files()).map_err(results_error)?;
+    store_replay(folder, material.history);
+    folder.write_page(&report.page(material)).map_err(results_error)
 }
 
 /// That clients were served by another program than the one under test, if they were.

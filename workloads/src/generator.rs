@@ -35,7 +35,7 @@ pub struct FinalRead {
 /// looked for, and at least one at every node in `nodes`, so that no replica goes unquestioned.
 /// Empty if either is.
 ///
-/// Source: docs/verdicts.md, vacuity (b).
+/// Source: docs/verdicts.md, "What a run must observe".
 pub fn final_reads(
     read: Function,
     keys: impl IntoIterator<Item = Arc<str>>,

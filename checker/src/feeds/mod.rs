@@ -139,7 +139,8 @@ fn undecided(history: &History, written: &Written) -> Option<RuleFinding> {
         let message = "no feed showed a change, so nothing is proved of feeds";
         let last = feeds.openings.iter().rev().find_map(|opening| opening.closed.as_ref());
         let why = last.map(|end| format!("line {}: closed: {}", end.line, end.why));
-        return Some(RuleFinding::new(FEEDS, Verdict::Vacuous, message).with_evidence(why));
+        let remedy = "check that the client opens a feed and that the workload writes";
+        return Some(crate::judge::account::vacuous(FEEDS, message, remedy).with_evidence(why));
     }
     let says_something = |opening: &Opening| {
         opening.items.iter().any(|item| match item.what {

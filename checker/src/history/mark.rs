@@ -91,6 +91,10 @@ pub const OUT_OF_REACH: &str = "out_of_reach ";
 /// wrong, in µs. Missing: no time worth speaking of.
 pub const LATENCY_US: &str = "latency_us";
 
+/// The `f` of a line of the harness which says that a node waited until a wall-clock time in a way that
+/// clock faults do not reach: `{"node": "n1", "call": "timerfd_settime"}`.
+pub const UNMOVED_DEADLINE: &str = "unmoved-deadline";
+
 /// The clock of a history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Clock {

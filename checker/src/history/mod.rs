@@ -197,6 +197,13 @@ fn differ_in_one_byte(one: &str, other: &str) -> bool {
 }
 
 impl History {
+    /// The lines of the harness with this `f`, in the order of the file.
+    pub(crate) fn harness_lines<'a>(&'a self, f: &'a str) -> impl Iterator<Item = &'a Event> {
+        let lines =
+            self.marks.iter().filter(move |mark| mark.event.f == f && mark.is_by("harness"));
+        lines.map(|mark| &mark.event)
+    }
+
     /// The key an operation acts on.
     #[inline]
     pub fn key(&self, operation: &Operation) -> Option<&str> {

@@ -70,7 +70,7 @@ pub fn left_out(history: &History) -> Vec<LeftOut> {
 
 impl Part {
     /// Whether an operation of a process belongs to it. `seats` counts those of all workloads.
-    fn has(&self, process: u64, seats: u64) -> bool {
+    pub(crate) fn has(&self, process: u64, seats: u64) -> bool {
         let seat = process % seats.max(1);
         self.seats.iter().any(|(first, behind)| (*first..*behind).contains(&seat))
     }

@@ -1,7 +1,7 @@
 //! Whether clients did nothing at all while faults were in force that left a majority of the nodes
 //! together.
 //!
-//! Source: docs/verdicts.md, vacuity (e). A history cannot know who could reach a
+//! Source: docs/verdicts.md, "What a run must observe". A history cannot know who could reach a
 //! quorum, so everything that could explain the silence of an honest run does: faults whose effect
 //! is not spelled out, clients that were held up, a pace too slow for the time there was.
 

@@ -1,8 +1,10 @@
 //! The rule of a model whose objects need no order, as one finding for all objects: which is broken
 //! first, how many more are, what was never observed. It bears the model's name.
 
+use super::account::vacuous;
 use super::finding::{Class, RuleFinding};
 use super::linearizable::{Examination, undecided};
+use super::vacuity::RECORD_READS;
 use crate::history::History;
 use crate::invariants::Rule;
 use crate::linearizability::{ObjectResult, Witness, first_violation_of};
@@ -46,7 +48,7 @@ pub(super) fn findings(
 }
 
 fn unseen(name: &'static str, rule: &Rule) -> RuleFinding {
-    RuleFinding::new(name, Verdict::Vacuous, format!("{}, so nothing is proved", rule.unseen))
+    vacuous(name, &format!("{}, so nothing is proved", rule.unseen), RECORD_READS)
 }
 
 /// Said only if it is so of every object; what holds beside a violation or a doubt is left out.

@@ -4,9 +4,11 @@
 //! was promised, a strictly serializable history is valid whatever it was, one that breaks read
 //! committed is invalid, and between the two the answer is unknown and names the levels.
 
+use super::account::vacuous;
 use super::finding::{Class, RuleFinding};
 use super::linearizable::{Examination, Judging};
 use super::timeline::{Injection, Timeline};
+use super::vacuity::RECORD_READS;
 use super::{Judged, Judgement, Promised, operations};
 use crate::history::History;
 use crate::history::formats::interpret::initial_flag;
@@ -95,7 +97,7 @@ fn appends_elements(history: &History) -> bool {
 }
 
 /// The level that the history's header names.
-fn promised(history: &History) -> Option<Level> {
+pub(super) fn promised(history: &History) -> Option<Level> {
     history.header.as_ref()?.extra.get(PROMISES)?.as_str()?.parse().ok()
 }
 
@@ -161,7 +163,7 @@ fn findings(levels: &Levels, timeline: &Timeline) -> Vec<RuleFinding> {
         }
         _ if levels.n_reads == 0 && found.verdict != Verdict::Invalid => {
             let message = "no transaction that succeeded has read anything, so nothing is proved";
-            RuleFinding::new(RULE, Verdict::Vacuous, message)
+            vacuous(RULE, message, RECORD_READS)
         }
         _ => found,
     };

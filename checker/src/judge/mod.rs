@@ -4,6 +4,8 @@
 //! judgement is a pure function of the history and of what else was at hand, so that a run, a later
 //! `squall check` and another machine give the same one, byte for byte.
 
+pub mod account;
+mod balances;
 mod crash;
 mod ending;
 mod finding;
@@ -30,6 +32,8 @@ mod traces;
 mod transactions;
 mod vacuity;
 
+use self::account::Account;
+pub use self::account::OPERATIONS_MIN;
 use self::ending::Confirmed;
 pub use self::finding::{Class, RuleFinding};
 pub use self::interpretations::{judge_interpretations, judge_interpretations_at};
@@ -40,7 +44,7 @@ pub use self::mixed::examined;
 pub use self::readiness::STALL_MS;
 use self::timeline::Timeline;
 pub use self::transactions::{has_levels, judge_transactions};
-pub use self::vacuity::{OPERATIONS_MIN, is_conclusive};
+pub use self::vacuity::is_conclusive;
 use crate::feeds;
 use crate::history::History;
 use crate::linearizability::Witness;
@@ -149,7 +153,14 @@ fn what_clients_saw(
         }),
         _ => at_once().or_else(by_level),
     };
-    let judged = judged.unwrap_or_else(|| by_model(history, judging, promised));
+    let mut judged = judged.unwrap_or_else(|| by_model(history, judging, promised));
+    let level = promised.level.or_else(|| isolation::promised(history));
+    if judged.examination.model == ModelChoice::Bank
+        && judged.verdict() == Verdict::Valid
+        && let Some(lost) = level.and_then(|level| balances::finding(history, timeline, level))
+    {
+        judged.findings = vec![lost];
+    }
     let is_txn = |operation| history.function(operation) == "txn";
     if judging.model != Some(ModelChoice::LongFork)
         || judged.verdict() != Verdict::Unknown
@@ -183,16 +194,28 @@ fn with_all_rules(
     findings.extend(logs::findings(history, timeline));
     findings.extend(upkeep);
     findings.extend(history.header.iter().filter_map(|header| marks::finding(header, history)));
-    match history.header.as_ref().filter(|header| header.is_of_run() || timeline.end.is_some()) {
+    if let Some(doubt) = reach::unmoved_deadline(history) {
+        for finding in findings.iter_mut().filter(|it| it.class == Some(Class::Liveness)) {
+            (finding.verdict, finding.class) = (Verdict::Unknown, None);
+            finding.message += &format!(", but {doubt}");
+        }
+    }
+    let mut notes = notes(history, timeline, traces);
+    match history.header.as_ref().zip(Account::of(history, timeline)) {
         None => findings.extend(vacuity::of_nothing(history)),
-        Some(header) => {
+        Some((header, account)) => {
             let is_broken = witness.is_some()
                 || levels.is_some()
                     && findings.iter().any(|found| found.verdict == Verdict::Invalid);
             let confirmed = confirmed(timeline, traces, &findings, is_broken);
             findings.extend(ending::finding(timeline, confirmed));
             if ending::complete(timeline) {
-                findings.extend(vacuity::of_run(header, history, timeline, traces.raft()));
+                findings.extend(account.findings());
+                findings.extend(rare::no_election(header, timeline, traces.raft()));
+                // A violation needs no qualification.
+                if findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
+                    notes.splice(..0, account.notes());
+                }
             } else if ending::interrupted(timeline) {
                 // What is missing may just not have come yet, but a prefix in which nothing
                 // concludes proves nothing either.
@@ -209,7 +232,7 @@ fn with_all_rules(
         examination,
         witness,
         levels,
-        notes: notes(history, timeline, traces),
+        notes,
     }
 }
 
@@ -292,6 +315,7 @@ fn notes(history: &History, timeline: &Timeline, traces: Traces<'_>) -> Vec<Stri
     notes.extend(reach::left_out(history));
     notes.extend(reach::slow_to_heal(timeline));
     notes.extend(reach::past_the_clock_faults(timeline));
+    notes.extend(reach::unmoved_deadline(history));
     notes.extend(logs::notes(history));
     notes.extend(mixed::notes(history));
     if let Some(cut) = history.cut_line {

@@ -14,8 +14,11 @@
 
 use serde_json::Value;
 
+use super::account::vacuous;
+use super::finding::RuleFinding;
 use super::idle::{Effect, effect, majority_together};
 use super::timeline::{Injection, Timeline};
+use super::vacuity::RULE;
 use crate::history::mark::Header;
 use crate::trace::raft::RaftRules;
 
@@ -29,7 +32,7 @@ pub(super) fn no_election(
     header: &Header,
     timeline: &Timeline,
     raft: Option<&RaftRules>,
-) -> Option<String> {
+) -> Option<RuleFinding> {
     let raft = raft?;
     let election_ns = raft.election_ms()?.saturating_mul(NS_PER_MS);
     let origin_ns = header.clock.origin_ns;
@@ -55,13 +58,15 @@ pub(super) fn no_election(
 }
 
 /// How long a fault that comes and goes is there at a time.
-fn beat_ns(injection: &Injection) -> Option<u64> {
+pub(super) fn beat_ns(injection: &Injection) -> Option<u64> {
     let on_ms = injection.resolved.as_ref()?.get("beat")?.get("on_ms")?.as_u64()?;
     Some(on_ms.saturating_mul(NS_PER_MS))
 }
 
-fn without_election(injection: &Injection, leader: &str) -> String {
-    format!("{} removed the leader {leader}, and no node was elected after that", injection.name())
+fn without_election(injection: &Injection, leader: &str) -> RuleFinding {
+    let name = injection.name();
+    let message = format!("{name} removed the leader {leader}, and no node was elected after that");
+    vacuous(RULE, &message, "give the election more time with a longer `--fault-for`")
 }
 
 /// Whether a fault kills this leader, or keeps it from a majority for long, and leaves one that can

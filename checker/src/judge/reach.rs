@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::timeline::{Injection, Timeline};
 use crate::escape::visible;
 use crate::history::History;
-use crate::history::mark::{LEFT_OUT, OUTSIDE_THE_FAULT_MODEL};
+use crate::history::mark::{LEFT_OUT, OUTSIDE_THE_FAULT_MODEL, UNMOVED_DEADLINE};
 use crate::seconds::seconds;
 
 /// Longest name in a sentence, in characters.
@@ -60,6 +60,17 @@ pub(super) fn slow_to_heal(timeline: &Timeline) -> Option<String> {
         "healing {} took {}, so the run lasted longer than planned",
         slowest.name(),
         seconds(took_ns)
+    ))
+}
+
+/// A sentence if a node waited until a time of its moved clock, and the kernel compared that time with
+/// the true clock. Such a wait is too long or too short by the fault's offset.
+pub(super) fn unmoved_deadline(history: &History) -> Option<String> {
+    let line = history.harness_lines(UNMOVED_DEADLINE).next()?;
+    let [node, call] = ["node", "call"]
+        .map(|field| visible(line.value[field].as_str().unwrap_or_default(), NAME_CHARS_MAX));
+    Some(format!(
+        "clock faults do not move the wall-clock deadlines of {call}, which {node} uses, so a stall may be Squall's doing and not the store's"
     ))
 }
 

@@ -10,6 +10,8 @@ mod batch;
 pub(crate) mod bisect;
 mod child;
 pub(crate) mod compare;
+mod deadline;
+mod duration;
 pub mod fuzz;
 pub(crate) mod gate;
 pub(crate) mod nights;
@@ -21,5 +23,6 @@ pub mod zoo;
 
 pub(crate) use self::batch::outcomes;
 pub(crate) use self::child::{ChildRun, Order};
+pub(crate) use self::duration::expected_duration;
 pub(crate) use self::pool::{Done, Pool};
 pub(crate) use self::trial::{Seen, Trial, Trials};

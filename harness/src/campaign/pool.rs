@@ -3,23 +3,16 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
+use super::deadline::{Deadline, PLANNED_MAX};
 use super::{ChildRun, Order};
-use crate::plan::Plan;
 use crate::results::left::SAYS;
-use crate::results::{LATEST, RunFolder};
 use crate::supervise::Signals;
-
-/// What a run may take beside its planned phases: start, heals and the judge on a busy machine.
-const SLACK: Duration = Duration::from_secs(90);
-
-/// What a run may take until its plan is written.
-const PLANNED_MAX: Duration = Duration::from_secs(120);
 
 /// How long runs may take to end in order.
 const STOP_GRACE: Duration = Duration::from_secs(15);
@@ -39,12 +32,7 @@ struct Running<T> {
     /// Where its folder is made.
     out: PathBuf,
     began: Instant,
-    /// The run that was the last one in `out` before.
-    before: Option<PathBuf>,
-    /// What it may take, once its plan is known.
-    most: Option<Duration>,
-    /// How much longer it may take, as the frozen nodes of a violation are held.
-    holds: Duration,
+    deadline: Deadline,
     child: ChildRun,
     hangs: bool,
 }
@@ -57,6 +45,8 @@ pub(crate) struct Done<T> {
     pub(crate) status: ExitStatus,
     /// Whether a person asked for its end.
     pub(crate) interrupted: bool,
+    /// Whether it was killed before its verdict, and had recorded a violation by then.
+    pub(crate) was_cut_off_with_violation: bool,
 }
 
 impl<T> Pool<T> {
@@ -103,11 +93,10 @@ impl<T> Pool<T> {
     /// # Errors
     /// If the process cannot be started.
     pub(crate) fn start_aloud(&mut self, what: T, out: PathBuf, order: Order) -> Result<()> {
-        let holds = order.holds;
-        let before = fs::read_link(out.join(LATEST)).ok();
+        let deadline = Deadline::start(&out, self.planned_max, order.holds);
         let child = ChildRun::start(&out, order)?;
         let began = Instant::now();
-        let run = Running { what, out, began, before, most: None, holds, child, hangs: false };
+        let run = Running { what, out, began, deadline, child, hangs: false };
         self.running.push(run);
         Ok(())
     }
@@ -121,10 +110,15 @@ impl<T> Pool<T> {
         while !self.running.is_empty() {
             for place in 0..self.running.len() {
                 if let Some(status) = self.running[place].child.ended()? {
-                    let Running { what, out, began, .. } = self.running.remove(place);
+                    let Running { what, out, began, deadline, .. } = self.running.remove(place);
                     let interrupted = self.asked_at.is_some();
                     let took = began.elapsed();
-                    return Ok(Some(Done { what, out, took, status, interrupted }));
+                    // Whoever pressed ctrl-C does not want to wait for a check.
+                    let was_cut_off_with_violation =
+                        status.code().is_none() && !interrupted && deadline.save_violation();
+                    let done =
+                        Done { what, out, took, status, interrupted, was_cut_off_with_violation };
+                    return Ok(Some(done));
                 }
             }
             let signals = self.signals.wait()?;
@@ -135,11 +129,10 @@ impl<T> Pool<T> {
                 self.asked_at = Some(Instant::now());
                 self.running.iter().for_each(|run| run.child.ask());
             }
-            let planned_max = self.planned_max;
             for run in &mut self.running {
                 // One that ended a moment ago is taken at the next look.
                 if run.child.ended()?.is_none() {
-                    run.end_if_it_hangs(planned_max);
+                    run.end_if_it_hangs();
                 }
             }
         }
@@ -148,10 +141,9 @@ impl<T> Pool<T> {
 }
 
 impl<T> Running<T> {
-    fn end_if_it_hangs(&mut self, planned_max: Duration) {
-        self.most = self.most.or_else(|| planned(&self.out, self.before.as_deref()));
-        let most = self.most.map_or(planned_max, |most| most + self.holds);
-        if !self.hangs && self.began.elapsed() > most {
+    fn end_if_it_hangs(&mut self) {
+        if !self.hangs && self.deadline.has_passed() {
+            let most = self.deadline.limit();
             self.hangs = true;
             self.child.kill();
             let says = OpenOptions::new().append(true).open(self.out.join(SAYS));
@@ -161,16 +153,6 @@ impl<T> Running<T> {
             });
         }
     }
-}
-
-/// What the newest run in `out` may take, by its plan; `None` if it is still the one `before`.
-fn planned(out: &Path, before: Option<&Path>) -> Option<Duration> {
-    let newest = fs::read_link(out.join(LATEST)).ok().filter(|it| Some(&**it) != before)?;
-    let plan = RunFolder::at(out.join(newest)).plan();
-    let plan = Plan::from_json(&fs::read_to_string(plan).ok()?).ok()?;
-    let timing = plan.timing;
-    let most_ms = timing.total_ms() + timing.start_bound_ms + 2 * timing.recovery_bound_ms;
-    Some(Duration::from_millis(most_ms) + SLACK)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use clap::ValueEnum;
 
 use crate::campaign::compare::report;
 use crate::campaign::compare::{self, Choice, Guarantee, Options, Variant};
+use crate::campaign::expected_duration;
 use crate::exit::{self, usage};
 use crate::options::plan::of_words;
 use crate::options::program::{self, ProgramArgs};
@@ -74,9 +75,9 @@ pub(super) struct CompareArgs {
     #[arg(long, value_name = "PROMISE", value_enum, default_value_t)]
     guarantee: Guarantee,
 
-    /// Length of each run
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_time_ms)]
-    time: u64,
+    /// Length of each run [default: 5s, or what `returns` and `takes_over` of a cluster file need]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
+    time: Option<u64>,
 
     /// Runs of each setting under each storm
     #[arg(long, value_name = "NUM", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1_000))]
@@ -122,16 +123,19 @@ fn range(text: &str) -> Result<Range, String> {
 pub(super) fn compare(args: &CompareArgs) -> Result<u8> {
     let seed = args.seed.map_or_else(draw_seed, Ok)?;
     stdout::note(&format!("seed {seed}"));
-    let options = Options {
+    let mut options = Options {
         variants: with_programs(variants(args)?, &args.program)?,
         faults: args.profiles.iter().map(|storm| storm.replace('+', ",")).collect(),
         concurrency: args.concurrency.clone(),
-        time_ms: args.time,
+        time_ms: args.time.unwrap_or(TIME_MS),
         repetitions: args.repetitions,
         seed,
         out: args.out.clone().unwrap_or_else(|| format!("results/compare-{seed}").into()),
         keep_runs: args.keep_runs,
     };
+    if args.time.is_none() {
+        options.time_ms = options.time_ms.max(options.time_for_slow_stores_ms());
+    }
     stdout::note(&expected(&options));
     let played = compare::play(&options)?;
     let choice = Choice::of(&played.cells, args.guarantee);
@@ -139,7 +143,7 @@ pub(super) fn compare(args: &CompareArgs) -> Result<u8> {
     let how = format!(
         "seed {seed}, {} of {} s of each setting under each storm, in random order",
         plural(args.repetitions.into(), "run"),
-        args.time as f64 / 1e3,
+        options.time_ms as f64 / 1e3,
     );
     let report = report::Report {
         played: &played,
@@ -166,16 +170,14 @@ pub(super) fn compare(args: &CompareArgs) -> Result<u8> {
     Ok(if played.interrupted { exit::INTERRUPTED } else { exit::VALID })
 }
 
-/// What a run takes beside its own length: the start, the final reads and the judge.
-const AROUND_MS: u64 = 2_500;
+/// The default length of a run.
+const TIME_MS: u64 = 5_000;
 
 /// How long it is going to take.
 fn expected(options: &Options) -> String {
     let storms = options.faults.len() + options.concurrency.len();
     let runs = (options.variants.len() * storms) as u64 * u64::from(options.repetitions);
-    let seconds = runs * (options.time_ms + AROUND_MS) / 1_000;
-    let time =
-        if seconds < 90 { format!("{seconds} s") } else { format!("{} min", seconds.div_ceil(60)) };
+    let time = expected_duration(runs, runs * options.time_ms);
     format!("{runs} runs, about {time}; `--time` and `--repetitions` change that")
 }
 

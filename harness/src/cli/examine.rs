@@ -13,8 +13,10 @@ use crate::codec;
 use crate::exit;
 use crate::plan::Plan;
 use crate::report::stdout;
+use crate::report::words::broken;
 use crate::run::examination::Found;
 use crate::systems::SystemPlan;
+use crate::systems::rhythm::Rhythm;
 
 /// The file of a results folder that lists what passed.
 const PASSED: &str = ".examined";
@@ -26,8 +28,11 @@ struct Examination {
     run: RunArgs,
 }
 
-/// Examines a cluster file and prints what was found.
-pub(super) fn examine(file: &Path, json: bool) -> Result<u8> {
+/// How long a restart and a failover may each take in a store that is not known to be slow.
+const WAIT_MS: u64 = 45_000;
+
+/// Examines a cluster file and prints what was found. `wait_ms` is `--wait`.
+pub(super) fn examine(file: &Path, wait_ms: Option<u64>, json: bool) -> Result<u8> {
     let words = ["run", "--faults=none", "--time=2s", "--seed=1", "--examine"];
     let file = file.to_str().ok_or_else(|| exit::usage("the path is not UTF-8", ""))?;
     // A name without a folder or an ending is a system.
@@ -35,7 +40,15 @@ pub(super) fn examine(file: &Path, json: bool) -> Result<u8> {
         if crate::options::plan::is_cluster_file(file) { file.into() } else { format!("./{file}") };
     let words = words.into_iter().chain([file.as_str()]);
     let Examination { run } = Examination::try_parse_from(words)?;
-    let plan = run.first_plan()?;
+    let mut plan = run.first_plan()?;
+    let allowance_ms = plan.system.settings().rhythm().map_or(0, Rhythm::allowance_ms);
+    let wait_ms = wait_ms.unwrap_or(WAIT_MS + allowance_ms);
+    plan.timing.recovery_bound_ms = wait_ms;
+    plan.timing.start_bound_ms = plan.timing.start_bound_ms.max(wait_ms);
+    stdout::note(&format!(
+        "expected duration: 15 s, plus a restart and a failover of at most {} s each",
+        wait_ms.div_ceil(1_000)
+    ));
     let Some(folder) = run::examined(&run, &plan)? else { return Ok(exit::HARNESS_ERROR) };
     let text = fs::read_to_string(folder.examination()).context("read what was found")?;
     let found: Vec<Found> = codec::from_json(&text).context("read what was found")?;
@@ -44,18 +57,25 @@ pub(super) fn examine(file: &Path, json: bool) -> Result<u8> {
     } else {
         found.iter().for_each(|found| stdout::print(&format!("{found}\n")));
     }
+    stdout::note(&format!("the nodes' logs are in {}", folder.typed().display()));
     if found.iter().any(Found::is_wrong) {
-        stdout::note(&format!("the nodes' logs are in {}", folder.typed().display()));
         return Ok(exit::INVALID);
     }
-    folder.discard();
     if found.iter().any(Found::is_open) {
         stdout::note("nothing wrong was found, but not everything could be examined");
         return Ok(exit::UNKNOWN);
     }
     remember(run.out(), &plan).context("remember that it passed")?;
     if !json {
-        stdout::print("nothing wrong was found: `squall run` can be trusted with this file\n");
+        let unobserved = found.iter().filter(|found| found.is_unobserved());
+        let unobserved: Vec<&str> = unobserved.map(|found| &*found.tried).collect();
+        stdout::print(&match &unobserved[..] {
+            [] => "nothing wrong was found: `squall run` can be trusted with this file\n".into(),
+            steps => broken(&format!(
+                "nothing wrong was found, but this was not observed: {}",
+                steps.join("; ")
+            )),
+        });
     }
     Ok(exit::VALID)
 }

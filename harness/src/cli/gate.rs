@@ -4,13 +4,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
+use crate::campaign::expected_duration;
 use crate::campaign::gate::report;
 use crate::campaign::gate::{Arm, Check, Checked, Gate, Outcome, play};
 use crate::codec;
 use crate::exit::{self, usage};
+use crate::options::plan::of_run;
 use crate::options::program::ProgramArgs;
 use crate::report::stdout;
-use crate::report::words::shown;
+use crate::report::words::{plural, shown};
 use crate::results::stored;
 use crate::seed::draw_seed;
 
@@ -66,6 +68,7 @@ pub(super) fn gate(args: &GateArgs) -> Result<u8> {
         return Ok(exit::VALID);
     }
     stdout::note(&format!("seed {seed}"));
+    stdout::note(&expected(&gate, seed));
     let out = args.out.clone().unwrap_or_else(|| format!("results/gate-{seed}").into());
     let (checks, interrupted) = play(&gate, seed, &out)?;
     let today = chrono::Utc::now().format("%Y-%m-%d %H:%M");
@@ -77,6 +80,22 @@ pub(super) fn gate(args: &GateArgs) -> Result<u8> {
         Some(Outcome::Passed) => exit::VALID,
         Some(Outcome::Unknown) | None => exit::UNKNOWN,
     })
+}
+
+/// How long the checks are going to take. A run of another build counts with the default length.
+fn expected(gate: &Gate, seed: u64) -> String {
+    let (mut n_runs, mut load_ms) = (0, 0);
+    for check in &gate.checks {
+        let runs = u64::from(check.runs()) * (1 + u64::from(check.old().is_some()));
+        let plan = of_run(&check.words(seed, Arm::New));
+        n_runs += runs;
+        load_ms += runs * plan.map(|plan| plan.timing).unwrap_or_default().total_ms();
+    }
+    format!(
+        "expected duration: {} for {}",
+        expected_duration(n_runs, load_ms),
+        plural(n_runs, "run")
+    )
 }
 
 /// The field with the format of a check in `gate.json`.

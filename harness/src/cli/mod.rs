@@ -230,6 +230,10 @@ struct DoctorArgs {
     /// Prints the report as JSON
     #[arg(long)]
     json: bool,
+    /// How long a restart and a failover of the store may each take. The default is 45s, and more
+    /// with `returns` or `takes_over` in the file
+    #[arg(long, value_name = "TIME", requires = "file", value_parser = crate::parse::duration::parse_time_ms)]
+    wait: Option<u64>,
     /// Dies with the run it describes
     #[arg(long, hide = true)]
     of_run: bool,
@@ -339,7 +343,7 @@ fn doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
         crate::sandbox::enter::die_with_parent()?;
     }
     if let Some(file) = &args.file {
-        return examine::examine(examine::named(file)?, args.json);
+        return examine::examine(examine::named(file)?, args.wait, args.json);
     }
     // The one thing that a run may leave on the host, when whoever was to remove it was killed as
     // well.

@@ -37,6 +37,8 @@ pub(super) fn print(args: &PrintArgs) -> Result<u8> {
     let seed = args.seed.map_or_else(draw_seed, Ok)?;
     let plan = args.plan(seed)?;
     program.of(&plan.system)?;
+    args.say_length(&plan);
+    args.say_short_faults(&plan);
     args.say_left_out(&plan);
     say_doubts(&plan);
     stdout::print(&if as_toml { plan.to_toml() } else { plan.to_json() });

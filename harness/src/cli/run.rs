@@ -121,11 +121,12 @@ impl RunArgs {
         &self.out
     }
 
-    /// Says before a run why it takes long, and which faults a plan drawn here leaves out, if the user
+    /// Says before a run how long it takes, and which faults a plan drawn here leaves out, if the user
     /// chose the faults.
     fn say_left_out(&self, plan: &Plan) {
+        self.plan_args.say_length(plan);
         if self.plan.is_none() {
-            self.plan_args.say_length(plan);
+            self.plan_args.say_short_faults(plan);
         }
         if self.plan.is_none() && !self.plan_args.has_default_faults() {
             self.plan_args.say_left_out(plan);
@@ -175,6 +176,7 @@ pub(super) fn run(args: &RunArgs) -> Result<u8> {
     }
     if args.live {
         stdout::note(&format!("seed {}", first.seed));
+        args.plan_args.say_length(&first);
         return judge(live::record(&first, &args.out)?);
     }
     if args.exact {
@@ -422,6 +424,10 @@ fn repeat(args: &RunArgs, first_seed: u64) -> Result<u8> {
             Some(exit::VALID) => Verdict::Valid,
             Some(exit::UNKNOWN) => Verdict::Unknown,
             Some(exit::VACUOUS) => Verdict::Vacuous,
+            None if ended.was_cut_off_with_violation && !args.keep_going => {
+                return Ok(exit::INVALID);
+            }
+            None if ended.was_cut_off_with_violation => Verdict::Invalid,
             Some(exit::HARNESS_ERROR) | None => Verdict::HarnessError,
             Some(exit::INVALID) if args.keep_going => Verdict::Invalid,
             // A violation, an interruption, a usage error: the next run would not change it.

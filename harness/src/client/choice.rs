@@ -9,7 +9,7 @@ use super::Bind;
 const FOLLOWERS_PER_RESIDENT: u32 = 5;
 
 /// Failures that are answers of a store that works.
-const ANSWERS: [&str; 3] = [MISMATCH, CONFLICT, OVERDRAWN];
+pub(crate) const ANSWERS: [&str; 3] = [MISMATCH, CONFLICT, OVERDRAWN];
 
 /// The node that a client talks to, by place, and what its last attempt says about it.
 #[derive(Debug, Clone)]

@@ -13,7 +13,7 @@ mod session;
 
 pub use self::back_off::BackOff;
 pub use self::bind::Bind;
-pub(crate) use self::choice::{Goal, NodeChoice};
+pub(crate) use self::choice::{ANSWERS, Goal, NodeChoice};
 pub use self::course::{ClientReport, Seat, settle};
 pub(crate) use self::course::{Course, Next};
 pub(crate) use self::session::Session;

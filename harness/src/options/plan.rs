@@ -83,6 +83,11 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "RULES", value_enum, help_heading = "Faults")]
     disk_rules: Option<DiskRules>,
 
+    /// For disk faults with a cluster file: syncs all disks once after `setup`, so that a power
+    /// failure cannot take what the store wrote while it started
+    #[arg(long, help_heading = "Faults")]
+    flush_after_setup: bool,
+
     /// Network back end: `kernel` (links degraded by netem or an emulation) or `switch` (user
     /// space, supports every link fault) [default: the first that can run the plan here, in the
     /// order kernel, switch, kernel with NFQUEUE]
@@ -260,7 +265,7 @@ const PLAN_BYTES_MAX: u64 = 32 << 20;
 
 /// Ids of [`PlanArgs`], none of which goes with a ready plan, but for the first: a cluster file may
 /// have changed since the plan was made.
-pub(crate) const PLAN_ARGUMENTS: [&str; 42 + topology::ARGUMENTS.len()] = [
+pub(crate) const PLAN_ARGUMENTS: [&str; 43 + topology::ARGUMENTS.len()] = [
     "system",
     "seed",
     "time",
@@ -303,6 +308,7 @@ pub(crate) const PLAN_ARGUMENTS: [&str; 42 + topology::ARGUMENTS.len()] = [
     "bug",
     "serializable",
     "disk_rules",
+    "flush_after_setup",
     topology::ARGUMENTS[0],
     topology::ARGUMENTS[1],
     topology::ARGUMENTS[2],
@@ -392,7 +398,12 @@ pub(crate) fn with_cluster_file(mut plan: Plan, file: &Path) -> Result<Plan> {
             "leave out the file",
         ));
     };
+    let flushes = then.cluster.usual.flush_after_setup;
     plan.system = read_cluster_file(file, then.nodes)?;
+    // The command line of the plan may have asked for it.
+    if let SystemPlan::ClusterFile(now) = &mut plan.system {
+        now.cluster.usual.flush_after_setup |= flushes;
+    }
     plan.validate().map_err(|error| usage(format!("{}: {error}", file.display()), ""))?;
     Ok(plan)
 }
@@ -450,8 +461,9 @@ impl PlanArgs {
         let faults = self.recipe(&system, self.site(topology.as_ref()), seed)?;
         let mut timing = Timing::of(self.length_ms(&system, &faults), self.operation_timeout);
         if matches!(system, SystemPlan::ClusterFile(_)) {
-            timing.start_bound_ms = START_BOUND_MS;
-            timing.recovery_bound_ms += system.settings().rhythm().map_or(0, Rhythm::patience_ms);
+            let rhythm = system.settings().rhythm();
+            timing.start_bound_ms = START_BOUND_MS + rhythm.map_or(0, Rhythm::allowance_ms);
+            timing.recovery_bound_ms += rhythm.map_or(0, Rhythm::patience_ms);
         }
         let mut plan = Plan::draw(Options {
             seed,
@@ -474,6 +486,15 @@ impl PlanArgs {
         plan.balancer = self.topology.lb;
         plan.overlay = self.topology.overlay;
         plan.disk_rules = self.disk_rules.map_or(plan.system.disk_rules(), Rules::from);
+        match &mut plan.system {
+            SystemPlan::ClusterFile(it) => {
+                it.cluster.usual.flush_after_setup |= self.flush_after_setup
+            }
+            _ if self.flush_after_setup => {
+                return Err(usage("--flush-after-setup needs a cluster file", "leave it out"));
+            }
+            _ => {}
+        }
         plan.validate().map_err(|error| usage(error, "see `squall run --help`"))?;
         Ok(plan)
     }

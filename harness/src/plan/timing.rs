@@ -64,6 +64,23 @@ impl Timing {
         }
     }
 
+    /// By how much the warm-up may grow while a slow store has done too few operations.
+    pub(crate) fn warm_up_bound_ms(&self) -> u64 {
+        self.recovery_bound_ms / 2
+    }
+
+    /// The longest that a run can take if it uses every bound: start and `setup`, a longer warm-up,
+    /// the recovery, and the final reads.
+    pub(crate) fn longest_ms(&self) -> u64 {
+        let bounds = [
+            self.start_bound_ms.saturating_mul(2),
+            self.warm_up_bound_ms(),
+            self.recovery_bound_ms.saturating_mul(2),
+            self.operation_timeout_ms.saturating_mul(4),
+        ];
+        bounds.into_iter().fold(self.total_ms(), u64::saturating_add)
+    }
+
     /// The whole planned length.
     pub fn total_ms(&self) -> u64 {
         self.warm_up_ms.saturating_add(self.storm_ms).saturating_add(self.recovery_ms)

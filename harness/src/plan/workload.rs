@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use squall_checker::judge::account::ObjectKind;
 use squall_workloads::{
     Argument, Function, Kind, Operation, Options, Request, TransactionKind, Transactions, Workload,
 };
@@ -129,6 +130,25 @@ impl WorkloadPlan {
             | WorkloadPlan::Counter(_)
             | WorkloadPlan::Set(_)
             | WorkloadPlan::Mixed(_) => None,
+        }
+    }
+
+    /// How its operations act on its objects, which decides the final reads that a valid run needs.
+    /// `None` for several workloads, of which each has its own.
+    pub(crate) fn object_kind(&self) -> Option<ObjectKind> {
+        // No catch-all arm: a new workload must say how its writes are confirmed.
+        match self {
+            WorkloadPlan::Register(_)
+            | WorkloadPlan::Counter(_)
+            | WorkloadPlan::Set(_)
+            | WorkloadPlan::ListAppend(_)
+            | WorkloadPlan::RwRegister(_)
+            | WorkloadPlan::LongFork(_)
+            | WorkloadPlan::WriteSkew(_) => Some(ObjectKind::Keys),
+            WorkloadPlan::Bank(_) => Some(ObjectKind::Accounts),
+            WorkloadPlan::Queue(_) => Some(ObjectKind::Queues),
+            WorkloadPlan::Lock(_) => Some(ObjectKind::Unreadable),
+            WorkloadPlan::Mixed(_) => None,
         }
     }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anstyle::AnsiColor;
 use serde_json::Value;
+use squall_checker::history::mark::Header;
 use squall_checker::verdict::Verdict;
 use squall_workloads::MISMATCH;
 
@@ -52,13 +53,11 @@ pub fn text(report: &Report, done: Done, typed: &Path, folder: Option<&RunFolder
             "a write that the client called failed was read: the store is wrong, or its client; `squall doctor FILE` tells which".into(),
         );
     }
-    if verdict == Verdict::Vacuous && lacks_operations(report) {
-        hints.push("give the clients more time or more work: `--time 30s`, `--rate 2000`".into());
-    } else if verdict == Verdict::HarnessError && is_described(report) {
+    // A vacuous verdict names its own remedy.
+    if verdict == Verdict::HarnessError && is_described(report) {
         // The cluster file is the likelier cause than the machine.
         hints.push(format!("see what the nodes said: `tail {named}/nodes/*/log.txt`"));
-    } else if matches!(verdict, Verdict::HarnessError | Verdict::Vacuous) && report.header.is_some()
-    {
+    } else if verdict == Verdict::HarnessError && report.header.is_some() {
         hints.push("check what this machine supports: `squall doctor`".into());
     }
     if let Some(untried) = untried::of(report) {
@@ -90,14 +89,13 @@ fn has_failed_write(report: &Report) -> bool {
 
 /// Whether a cluster file described the store, whose clients somebody else has written.
 pub(super) fn is_described(report: &Report) -> bool {
-    let plan = report.header.as_ref().and_then(|header| header.extra.get(PLAN));
-    plan.is_some_and(|plan| !plan["system"]["cluster-file"].is_null())
+    has_cluster_file(report.header.as_ref())
 }
 
-/// Whether the run proved nothing because its clients did too little. The machine is not to blame.
-pub(super) fn lacks_operations(report: &Report) -> bool {
-    let decisive = report.judgement.decisive();
-    decisive.is_some_and(|finding| finding.message.contains("conclusive operations"))
+/// The same of a header.
+pub(super) fn has_cluster_file(header: Option<&Header>) -> bool {
+    let plan = header.and_then(|header| header.extra.get(PLAN));
+    plan.is_some_and(|plan| !plan["system"]["cluster-file"].is_null())
 }
 
 /// A path as a shell takes it: quoted only where it must be.

@@ -1,12 +1,17 @@
 //! `verdict.json`: the judgement and the numbers, for programs.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
+use squall_checker::judge::account::Account;
 use squall_checker::judge::{Class, RuleFinding};
 use squall_checker::verdict::Verdict;
 
+use super::losses::PowerLoss;
 use super::moment::broke_ns;
 use super::numbers::Numbers;
 use super::objects::Objects;
+use super::outages::Outages;
 use super::{Report, isolation, known};
 use crate::codec;
 use crate::systems::known::Explanation;
@@ -35,6 +40,16 @@ struct VerdictFile<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     witness: Option<WitnessSummary<'a>>,
     notes: &'a [String],
+    /// What a recorded run confirmed and could not observe.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    account: Option<&'a Account>,
+    outages: Outages,
+    /// The files that power failures damaged or removed.
+    #[serde(skip_serializing_if = "<[PowerLoss]>::is_empty")]
+    power_losses: &'a [PowerLoss],
+    /// The store's answer to each fault that it refused, by the fault's number.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    refused_faults: &'a BTreeMap<u64, String>,
     /// Known bugs of the release that ran which can explain the verdict.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     known_bugs: Vec<Explanation>,
@@ -56,7 +71,7 @@ struct WitnessSummary<'a> {
 
 /// The file's text.
 pub(super) fn verdict(report: &Report) -> String {
-    let judgement = &report.judgement;
+    let (judgement, evidence) = (&report.judgement, &report.objects.evidence);
     let file = VerdictFile {
         squall_verdict: FORMAT,
         verdict: judgement.verdict,
@@ -74,6 +89,10 @@ pub(super) fn verdict(report: &Report) -> String {
             because: &witness.because,
         }),
         notes: &judgement.notes,
+        account: evidence.account.as_ref(),
+        outages: evidence.outages,
+        power_losses: &evidence.losses,
+        refused_faults: &evidence.refusals,
         known_bugs: known::bugs(report),
         isolation: judgement.levels.as_ref().map(isolation::Summary::of),
         linearizability: &report.objects,

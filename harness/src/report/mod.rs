@@ -5,23 +5,28 @@
 //! [`json`] to a program. Everything follows from the history and the nodes' traces, so that
 //! `squall check` says what `squall run` said.
 
+mod account;
 mod axis;
 mod crash_points;
 pub(crate) mod debug_build;
+mod evidence;
 pub mod hints;
 mod isolation;
 mod json;
 mod known;
 pub(crate) mod links;
+pub(crate) mod losses;
 mod markup;
 pub(crate) mod moment;
 pub mod numbers;
 mod numbers_text;
 mod objects;
+pub(crate) mod outages;
 pub(crate) mod page;
 pub mod progress;
 pub(crate) mod run_page;
 pub(crate) mod runs_page;
+mod sandbox_notes;
 pub(crate) mod serve;
 mod spacetime;
 pub mod stdout;
@@ -180,12 +185,14 @@ impl Report {
     pub(crate) fn on(
         history: &History,
         extent: Extent,
-        judgement: Judgement,
+        mut judgement: Judgement,
         numbers: Numbers,
     ) -> Report {
+        let objects = Objects::of(history, &judgement.examination, extent);
+        judgement.notes.extend(sandbox_notes::of(history, &objects.evidence, judgement.verdict));
         Report {
             header: history.header.clone(),
-            objects: Objects::of(history, &judgement.examination),
+            objects,
             numbers,
             picture: judgement
                 .witness
@@ -218,7 +225,10 @@ impl Report {
     }
 
     fn numbers_within(&self, limits: &Limits) -> String {
-        let mut lines = numbers_text::lines(&self.numbers, limits);
+        let mut lines = numbers_text::lines(&self.numbers, &self.objects.evidence, limits);
+        if self.judgement.verdict == Verdict::Valid {
+            lines.extend(losses::of_disks(&self.objects.evidence.losses, limits.findings));
+        }
         lines.extend(self.objects.line());
         if debug_build::recorded(self.header.as_ref()) {
             lines.push(debug_build::WARNING.into());

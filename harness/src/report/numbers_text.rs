@@ -3,6 +3,7 @@
 use serde_json::Value;
 use squall_checker::sorting::LightSort as _;
 
+use super::evidence::Evidence;
 use super::numbers::{FaultRow, Felt, FirstSuccess, LatencyRow, Numbers};
 use super::table::Table;
 use super::words::{count, millis, percent, plural, shortened, shown};
@@ -13,9 +14,10 @@ use super::{Limits, crash_points};
 const NAME_CHARS_MAX: usize = 20;
 
 /// The block, one line per entry.
-pub(super) fn lines(numbers: &Numbers, limits: &Limits) -> Vec<String> {
+pub(super) fn lines(numbers: &Numbers, evidence: &Evidence, limits: &Limits) -> Vec<String> {
     let mut lines = latency_lines(&numbers.latency);
     lines.extend(fault_lines(&numbers.faults, limits));
+    lines.extend(evidence.outages.lines());
     lines.extend(crash_points::lines(&numbers.faults));
     let facts = [error_line(numbers), counter_line(numbers), network_line(numbers)];
     lines.extend(facts.into_iter().flatten().map(|line| shortened(&line, limits.line_chars)));
@@ -95,7 +97,7 @@ fn felt_cells(felt: &Felt) -> [String; 5] {
 }
 
 /// Seconds with one decimal: `12.7`.
-fn tenths(time_ms: u64) -> String {
+pub(super) fn tenths(time_ms: u64) -> String {
     format!("{}.{}", count(time_ms / 1_000), time_ms % 1_000 / 100)
 }
 

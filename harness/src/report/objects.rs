@@ -8,6 +8,8 @@ use squall_checker::judge::{Chosen, Examination};
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
+use super::Extent;
+use super::evidence::Evidence;
 use super::words::{count, plural};
 
 /// Objects that are listed one by one: a history may have a million keys.
@@ -29,6 +31,9 @@ pub struct Objects {
     /// How many are not listed.
     #[serde(skip_serializing_if = "is_zero")]
     not_listed: usize,
+    /// It is here because this is the only part of a `Report` that can gain fields.
+    #[serde(skip)]
+    pub(super) evidence: Evidence,
 }
 
 /// One object.
@@ -50,7 +55,7 @@ fn is_zero(number: &usize) -> bool {
 
 impl Objects {
     /// What an examination found, object by object.
-    pub(super) fn of(history: &History, examination: &Examination) -> Objects {
+    pub(super) fn of(history: &History, examination: &Examination, extent: Extent) -> Objects {
         let mut listed: Vec<_> = examination.objects.iter().collect();
         // Stable: among equals the history's order.
         listed.light_sort_by_key(|object| std::cmp::Reverse(object.verdict()));
@@ -72,6 +77,7 @@ impl Objects {
             algorithms: examination.algorithms.clone(),
             objects: rows.collect(),
             not_listed: examination.objects.len().saturating_sub(LISTED_MAX),
+            evidence: Evidence::of(history, extent),
         }
     }
 

@@ -3,15 +3,16 @@
 use chrono::{DateTime, Utc};
 use maud::{Markup, html};
 use squall_checker::history::History;
-use squall_checker::judge::timeline::Timeline;
 
 use super::axis::{Axis, Sources};
+use super::evidence::refusals;
 use super::numbers::Numbers;
 use super::page::{Kind, crumb, frame, table};
 use super::run_page::pill;
 use super::summary::Card;
 use super::text;
 use super::words::{count, plural, shortened};
+use squall_checker::judge::timeline::Timeline;
 
 /// What a list shows.
 #[derive(Debug)]
@@ -129,7 +130,7 @@ pub(crate) fn live(name: &str, history: &History) -> String {
                 span.unknown { "… RUNNING" }
                 b { "Phase: " (phase) ". " (text::operations(&numbers)) "." }
             }
-            p.lead { (text::faults(&numbers.faults)) }
+            p.lead { (text::faults(&numbers.faults, &refusals(&Timeline::of(history)))) }
             @if let Some(axis) = Axis::of(&sources) { div.panel { (axis.still()) } }
             p.note { "This page follows the run. The verdict comes after its end." }
         }

@@ -55,9 +55,9 @@ fn only_a_run_that_a_debug_build_recorded_warns_about_its_latencies() {
 }
 
 #[test]
-fn a_run_is_told_in_under_thirty_lines() {
+fn a_run_is_told_in_thirty_lines_at_most() {
     let lines = printed(&Story::good()).lines().count();
-    assert!(lines < 30, "{lines} lines");
+    assert!(lines <= 30, "{lines} lines");
 }
 
 #[test]
@@ -197,10 +197,12 @@ fn keys_cannot_reach_the_terminal() {
 fn long_lines_are_cut_on_a_terminal_and_kept_in_the_report() {
     let mut story = Story::good();
     story.header["system"] = json!("s".repeat(5_000));
-    let exit =
-        json!({"node": "n4", "expected": false, "status": "gone", "log_tail": ["x".repeat(5_000)]});
+    let last = "the cause ".repeat(60) + "ends here";
+    let log_tail: Vec<String> = vec!["x".repeat(5_000); 12].into_iter().chain([last]).collect();
+    let exit = json!({"node": "n4", "expected": false, "status": "gone", "log_tail": log_tail});
     story.mark(2_700, "harness", "exit", exit);
     assert!(printed(&story).lines().all(|line| line.chars().count() < 250));
+    assert!(printed(&story).contains("here"), "the last line of a log is never cut");
     assert!(report(&story).files().report.contains(&"x".repeat(5_000)));
 }
 

@@ -15,11 +15,14 @@ use squall_checker::verdict::Verdict;
 
 use super::numbers::{FaultRow, Numbers};
 use super::words::{broken, count, of_kind, percent, plural, shortened, shown};
-use super::{Limits, Report, WitnessAt, known};
+use super::{Limits, Report, WitnessAt, account, known, losses};
 use crate::systems::program::Program;
 
 /// Lines of a witness that is printed for want of a file: six operations with what explains them.
 const WITNESS_LINES_MAX: usize = 24;
+
+/// Longest last line of a finding's evidence on a terminal, in characters.
+const LAST_LINE_CHARS: usize = 4_000;
 
 /// What was run, how it went, and the verdict.
 pub(super) fn verdict(report: &Report, witness_at: &WitnessAt, limits: &Limits) -> String {
@@ -30,7 +33,8 @@ pub(super) fn verdict(report: &Report, witness_at: &WitnessAt, limits: &Limits) 
     }
     lines.push(format!("  {}", operations(&report.numbers)));
     if report.header.is_some() || !report.numbers.faults.is_empty() {
-        lines.push(format!("  {}", shortened(&faults(&report.numbers.faults), limits.line_chars)));
+        let faults = faults(&report.numbers.faults, &report.objects.evidence.refusals);
+        lines.push(format!("  {}", shortened(&faults, limits.line_chars)));
     }
     lines.push(headline(report, limits));
     lines.extend(in_plain_words(report).map(str::to_owned));
@@ -48,6 +52,13 @@ pub(super) fn verdict(report: &Report, witness_at: &WitnessAt, limits: &Limits) 
     }
     lines.extend(known::lines(report));
     lines.extend(other_findings(findings, limits));
+    // Beside a valid verdict they are only figures.
+    if report.judgement.verdict != Verdict::Valid {
+        let lost = losses::of_disks(&report.objects.evidence.losses, limits.findings);
+        lines.extend(lost.iter().map(|line| format!("  {line}")));
+    }
+    let account = report.objects.evidence.account.as_ref();
+    lines.extend(account.map(|it| format!("  observed: {}", account::sentence(it))));
     lines.extend(report.judgement.notes.iter().map(|note| format!("  note: {}", shown(note))));
     // A table of operations stays as it is.
     let is_table = |line: &&String| line.starts_with("    ");
@@ -98,10 +109,14 @@ pub(super) fn operations(numbers: &Numbers) -> String {
 }
 
 /// `14 faults: 9 partitions, 5 kills; all took effect, all healed`.
-pub(super) fn faults(rows: &[FaultRow]) -> String {
+pub(super) fn faults(rows: &[FaultRow], refusals: &BTreeMap<u64, String>) -> String {
+    let is_refused = |row: &FaultRow| refusals.contains_key(&row.id);
     let injected: Vec<&FaultRow> = rows.iter().filter(|row| row.skipped.is_none()).collect();
-    let skipped = rows.len() - injected.len();
-    let skipped = if skipped > 0 { format!("; {skipped} skipped") } else { String::new() };
+    let n_skipped = rows.iter().filter(|row| row.skipped.is_some() && !is_refused(row)).count();
+    let others = [(refusals.len(), "refused by the store"), (n_skipped, "skipped")];
+    let others = others.iter().filter(|(count, _)| *count > 0);
+    let skipped: String =
+        others.flat_map(|(count, what)| ["; ".into(), format!("{count} {what}")]).collect();
     if injected.is_empty() {
         return format!("no faults{skipped}");
     }
@@ -119,7 +134,7 @@ pub(super) fn faults(rows: &[FaultRow]) -> String {
     let share = |part: usize| {
         if part == all { "all".to_owned() } else { format!("{part} of {all}") }
     };
-    let bit = share(injected.iter().filter(|row| row.bit).count());
+    let bit = share(injected.iter().filter(|row| row.bit && !is_refused(row)).count());
     let healed = share(injected.iter().filter(|row| row.healed).count());
     format!(
         "{}: {}; {bit} took effect, {healed} healed{skipped}",
@@ -173,17 +188,16 @@ fn sentence(finding: &RuleFinding, limits: &Limits) -> String {
     }
 }
 
+/// The last line is never left out, and hardly ever shortened: of a node's log it mostly has the cause.
 fn evidence(finding: &RuleFinding, limits: &Limits) -> Vec<String> {
-    let mut lines: Vec<String> = finding
-        .evidence
-        .iter()
-        .take(limits.evidence)
-        .map(|line| format!("  {}", visible(line, limits.line_chars)))
-        .collect();
-    if finding.evidence.len() > lines.len() {
-        lines.push(format!("  … and {} more lines", finding.evidence.len() - lines.len()));
-    }
-    lines
+    let Some((last, others)) = finding.evidence.split_last() else { return Vec::new() };
+    // A line that says what is left out must save more than itself.
+    let n_shown = if others.len() <= limits.evidence { others.len() } else { limits.evidence - 1 };
+    let shown = others[..n_shown].iter().map(|line| visible(line, limits.line_chars));
+    let left_out =
+        (n_shown < others.len()).then(|| format!("… {} more lines", others.len() - n_shown));
+    let last = visible(last, limits.line_chars.max(LAST_LINE_CHARS));
+    shown.chain(left_out).chain([last]).map(|line| format!("  {line}")).collect()
 }
 
 fn witness_lines(witness: &Witness, at: &WitnessAt, limits: &Limits) -> Vec<String> {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_workloads::{BoxFuture, Ended, ErrorNote, Outcome, Request, Stamp, StoreClient};
+use squall_workloads::{BoxFuture, Ended, ErrorNote, Micro, Outcome, Request, Stamp, StoreClient};
+use tokio::time::Instant;
 
 use crate::client::{Goal, NodeChoice};
 use crate::run::faults::activity::Activity;
@@ -22,6 +23,8 @@ pub(super) struct BoundClient {
     activity: Arc<Activity>,
     choice: NodeChoice,
     current: Box<dyn StoreClient>,
+    /// The current operation, and when its first attempt began.
+    operation: (Stamp, Instant),
 }
 
 impl BoundClient {
@@ -33,7 +36,8 @@ impl BoundClient {
         activity: Arc<Activity>,
     ) -> BoundClient {
         let current = system.client(&nodes[choice.at()], &format!("c{number}"));
-        BoundClient { system, nodes, number, activity, choice, current }
+        let operation = (Stamp(0), Instant::now());
+        BoundClient { system, nodes, number, activity, choice, current, operation }
     }
 
     /// Goes where the next attempt is to be made.
@@ -64,6 +68,15 @@ async fn find_leader(system: &dyn System, members: &[Member]) -> Option<usize> {
     None
 }
 
+/// Whether the checker counts a request as a write. Taking an element out of a queue is a read.
+fn is_write(request: &Request) -> bool {
+    let takes_out = |step: &Micro| matches!(step, Micro::Dequeue { .. } | Micro::Drain { .. });
+    match request {
+        Request::Transaction(steps) if steps.micros().iter().any(takes_out) => false,
+        request => !request.changes_nothing(),
+    }
+}
+
 impl StoreClient for BoundClient {
     fn prepare<'a>(
         &'a mut self,
@@ -74,6 +87,9 @@ impl StoreClient for BoundClient {
         Box::pin(async move {
             if let Some(key) = request.key() {
                 self.activity.begin(self.number, key);
+            }
+            if stamp != self.operation.0 {
+                self.operation = (stamp, Instant::now());
             }
             self.move_on().await;
             let prepared = self.current.prepare(request, stamp, deadline).await;
@@ -89,6 +105,9 @@ impl StoreClient for BoundClient {
             let ended = self.current.perform(request, deadline).await;
             self.choice.after(&ended.0, true);
             self.activity.complete(&ended.0);
+            if is_write(request) {
+                self.activity.complete_write(self.operation.1, &ended.0);
+            }
             ended
         })
     }

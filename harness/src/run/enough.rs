@@ -1,7 +1,7 @@
-//! Lets the load go on a little where a slow store has done too few operations to prove anything.
+//! Lets the load go on, within a bound, while a run lacks the evidence for a verdict.
 //!
-//! A verdict needs some operations before the first fault, and some after the last heal. A store that is
-//! still warming up or catching up misses that by a second or two, and a whole run would be vacuous.
+//! A verdict needs some operations before the first fault, and some operations and a write after the
+//! last heal. A store that is still warming up or catching up would otherwise make the run vacuous.
 
 use std::time::Duration;
 
@@ -11,28 +11,60 @@ use tokio::time::{Instant, sleep};
 use super::faults::activity::Activity;
 use crate::plan::Plan;
 
-/// Most by which a phase grows.
-const BOUND: Duration = Duration::from_secs(10);
+/// Pause between two checks.
+const POLL: Duration = Duration::from_millis(50);
 
-/// Between two looks.
-const LOOK: Duration = Duration::from_millis(50);
+/// Waits until enough operations have succeeded before the first fault.
+pub(super) async fn warm_up(plan: &Plan, activity: &Activity) {
+    if !plan.schedule.is_empty() {
+        let deadline = Instant::now() + Duration::from_millis(plan.timing.warm_up_bound_ms());
+        wait_while(deadline, || lacks_operations(plan, activity, 0)).await;
+    }
+}
 
-/// Waits until enough operations have succeeded since there were `n_before`, in a phase that was planned
-/// to take `planned_ms`. Where the plan's own rate gives too few, it does not wait: the verdict says so.
-pub(super) async fn operations(plan: &Plan, activity: &Activity, n_before: u64, planned_ms: u64) {
+/// The start of the recovery, at which all faults are healed.
+#[derive(Clone, Copy)]
+pub(super) struct Recovery {
+    pub(super) began: Instant,
+    /// Operations that had succeeded by then.
+    n_before: u64,
+}
+
+impl Recovery {
+    /// Begins now.
+    pub(super) fn begin(activity: &Activity) -> Recovery {
+        Recovery { began: Instant::now(), n_before: activity.succeeded() }
+    }
+
+    /// Waits until enough operations and a write have succeeded since the last heal, at most until the
+    /// recovery bound ends.
+    pub(super) async fn wait_for_evidence(self, plan: &Plan, activity: &Activity) {
+        let deadline = self.began + Duration::from_millis(plan.timing.recovery_bound_ms);
+        if plan.schedule.is_empty() {
+            return wait_while(deadline, || lacks_operations(plan, activity, 0)).await;
+        }
+        let lacks_write = || plan.script.is_empty() && activity.lacks_write_since(self.began);
+        let lacks = || lacks_write() || lacks_operations(plan, activity, self.n_before);
+        wait_while(deadline, lacks).await;
+    }
+}
+
+/// Whether too few operations have succeeded since there were `n_before`, and waiting can change that.
+fn lacks_operations(plan: &Plan, activity: &Activity, n_before: u64) -> bool {
     let rates = plan.workload.parts().into_iter().map(|part| u64::from(part.options().rate));
     // A rate of 0 has no limit.
-    let per_second =
-        rates.map(|rate| if rate == 0 { u64::from(u32::MAX) } else { rate }).sum::<u64>();
-    let least = OPERATIONS_MIN as u64;
-    if plan.schedule.is_empty() || per_second.saturating_mul(planned_ms) < least * 1_000 {
-        return;
-    }
-    // What was under way when the phase began does not count.
-    let wanted = n_before + least + u64::from(plan.workload.clients());
-    let began = Instant::now();
-    while activity.succeeded() < wanted && began.elapsed() < BOUND {
-        sleep(LOOK).await;
+    let per_second: u64 =
+        rates.map(|rate| if rate == 0 { u64::from(u32::MAX) } else { rate }).sum();
+    // Operations that were under way when the phase began do not count.
+    let wanted = OPERATIONS_MIN as u64 + u64::from(plan.workload.clients());
+    let is_reachable = per_second.saturating_mul(plan.timing.warm_up_bound_ms()) >= wanted * 1_000;
+    // A script has a fixed number of operations.
+    plan.script.is_empty() && is_reachable && activity.succeeded() < n_before + wanted
+}
+
+async fn wait_while(deadline: Instant, lacks: impl Fn() -> bool) {
+    while lacks() && Instant::now() < deadline {
+        sleep(POLL).await;
     }
 }
 
@@ -43,31 +75,49 @@ mod tests {
     use super::*;
     use crate::plan::tests::plan_of;
 
-    async fn waits(plan: &Plan, activity: &Activity, n_before: u64, planned_ms: u64) -> bool {
+    const OK: Outcome = Outcome::Ok(Seen::Nothing);
+
+    async fn waits(phase: impl Future<Output = ()>) -> bool {
         tokio::select! {
             biased;
-            () = operations(plan, activity, n_before, planned_ms) => false,
+            () = phase => false,
             () = std::future::ready(()) => true,
         }
+    }
+
+    fn refused() -> Outcome {
+        Outcome::Failed(ErrorNote::new("refused", ""))
     }
 
     #[tokio::test]
     async fn a_phase_goes_on_until_enough_of_its_own_operations_have_succeeded() {
         let (plan, activity) = (plan_of(&["kill"]), Activity::new(1));
-        let wanted = OPERATIONS_MIN as u64 + u64::from(plan.workload.clients());
-        for _ in 0..wanted {
-            assert!(waits(&plan, &activity, 0, 2_000).await);
-            activity.complete(&Outcome::Failed(ErrorNote::new("refused", "")));
-            activity.complete(&Outcome::Ok(Seen::Nothing));
+        for _ in 0..OPERATIONS_MIN as u32 + plan.workload.clients() {
+            assert!(waits(warm_up(&plan, &activity)).await);
+            activity.complete(&refused());
+            activity.complete(&OK);
         }
-        assert!(!waits(&plan, &activity, 0, 2_000).await);
-        assert!(waits(&plan, &activity, 1, 2_000).await, "one was of the phase before");
+        assert!(!waits(warm_up(&plan, &activity)).await);
+        assert!(waits(Recovery::begin(&activity).wait_for_evidence(&plan, &activity)).await);
     }
 
     #[tokio::test]
-    async fn no_phase_grows_that_was_planned_too_short_or_in_a_run_without_faults() {
+    async fn the_recovery_waits_for_a_write_that_began_after_the_last_heal() {
         let (plan, activity) = (plan_of(&["kill"]), Activity::new(1));
-        assert!(!waits(&plan, &activity, 0, 1).await);
-        assert!(!waits(&Plan { schedule: Vec::new(), ..plan }, &activity, 0, 2_000).await);
+        let recovery = Recovery::begin(&activity);
+        (0..1_000).for_each(|_| activity.complete(&OK));
+        assert!(!waits(recovery.wait_for_evidence(&plan, &activity)).await, "nobody writes");
+        activity.complete_write(recovery.began - Duration::from_millis(1), &OK);
+        activity.complete_write(recovery.began, &refused());
+        assert!(waits(recovery.wait_for_evidence(&plan, &activity)).await);
+        activity.complete_write(recovery.began, &OK);
+        assert!(!waits(recovery.wait_for_evidence(&plan, &activity)).await);
+    }
+
+    #[tokio::test]
+    async fn no_phase_grows_at_a_rate_that_cannot_give_enough_operations() {
+        let (mut plan, activity) = (plan_of(&["kill"]), Activity::new(1));
+        plan.workload.set_rate(1);
+        assert!(!waits(warm_up(&plan, &activity)).await);
     }
 }

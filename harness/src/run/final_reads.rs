@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use litemap::LiteMap;
@@ -20,8 +20,11 @@ use crate::tasks;
 /// back.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Where replicas may refuse: a node that has refused a read for this long hands its reads to others.
-const REFUSES_FOR: Duration = Duration::from_secs(2);
+/// Longest pause between two rounds over the reads that no node has answered.
+const ROUND_PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// How long a node may fail a read before its reads are offered to all nodes.
+const OWN_NODE_FOR: Duration = Duration::from_secs(2);
 
 /// Reads of a share for which another reader pays: a client program takes a tenth of a second to
 /// start.
@@ -55,9 +58,9 @@ impl ReadCount {
     }
 }
 
-/// Reads all keys, spread over the live nodes, each until it succeeds or the bound ends. `shares` says
-/// which of these nodes reads what. Where replicas may refuse, which `probes` tell, those that do have
-/// answered, and the others are asked for all keys. What failed is seen by the judge in the history.
+/// Reads all keys, each until it succeeds at some node or the bound ends. `shares` says which node is
+/// asked first for what. Where replicas may refuse, `probes` find those that do, and they get no share.
+/// The checker sees in the history what is still unread.
 pub(super) async fn read_everything(
     (system, live): (&Arc<dyn System>, Vec<Member>),
     history: &RecorderHandle,
@@ -75,47 +78,41 @@ pub(super) async fn read_everything(
     };
     let mut drivers: LiteMap<String, Driver> =
         live.iter().map(|member| (member.id.clone(), open(member))).collect();
-    let began = Instant::now();
-    if !probes.is_empty() {
-        leave_out_refusing((system, &live), &mut drivers, &probes, bound / 2).await;
-    }
+    let limits = Limits { began: Instant::now(), bound, may_be_refused: !probes.is_empty() };
+    let refusing = match limits.may_be_refused {
+        true => find_refusing((system, &live), &mut drivers, &probes, bound / 2).await,
+        false => BTreeSet::new(),
+    };
     // Without a live node there is no share: every node exited by itself, which is recorded.
-    let is_asked = |member: &&Member| drivers.contains_key(&member.id);
-    let asked: Vec<&Member> = live.iter().filter(is_asked).collect();
-    let names: Vec<String> = asked.iter().map(|member| member.id.clone()).collect();
-    let limits = Limits { began, bound, may_be_refused: !probes.is_empty() };
-    let mut reading = Vec::new();
+    let names = live.iter().map(|member| member.id.clone());
+    let names: Vec<String> = names.filter(|node| !refusing.contains(node)).collect();
+    let (mut reading, mut all_reads) = (Vec::new(), Vec::new());
     for share in shares(&names) {
         count.all.fetch_add(share.must.len() as u64, Ordering::Relaxed);
-        let Some(member) = asked.iter().find(|member| member.id == share.node) else { continue };
+        let Some(member) = live.iter().find(|member| member.id == share.node) else { continue };
+        all_reads.extend(share.must.iter().cloned());
         let mut driver = drivers.remove(&share.node);
         for part in share.split(readers as usize, READS_PER_READER) {
             let driver = driver.take().unwrap_or_else(|| open(member));
-            reading.push(tasks::spawn(read_all(driver, part, limits, Arc::clone(count))));
+            let reader = tasks::spawn(read_share(driver, part, limits, Arc::clone(count)));
+            reading.push((member.id.clone(), reader));
         }
     }
-    // A node may stop leading after it was asked. What it refuses goes to the next one.
-    while !reading.is_empty() {
-        let (mut readers, mut left) = (Vec::new(), Vec::new());
-        for reader in std::mem::take(&mut reading) {
-            // A reader that panicked leaves reads missing, which the judge reports as vacuous.
-            let Ok((driver, refused)) = reader.await else { continue };
-            readers.push((refused.is_empty(), driver));
-            left.extend(refused);
-        }
-        if left.is_empty() {
-            return;
-        }
-        // Where nobody serves, all of them go on trying.
-        if readers.iter().any(|(serves, _)| *serves) {
-            readers.retain(|(serves, _)| *serves);
-        }
-        let all = Share { node: String::new(), must: left, one_is_enough: false, more: Vec::new() };
-        let mut parts = all.split(readers.len(), 1).into_iter();
-        for (_, driver) in readers {
-            let part = parts.next().unwrap_or_default();
-            reading.push(tasks::spawn(read_all(driver, part, limits, Arc::clone(count))));
-        }
+    let (mut unread, mut silent) = (Vec::new(), BTreeSet::new());
+    for (node, reader) in reading {
+        // A reader that panicked leaves reads missing, which the checker reports as vacuous.
+        let Ok(ShareRead { driver, has_answered, left }) = reader.await else { continue };
+        unread.extend(left.into_iter().map(|read| (read, AtomicBool::new(false))));
+        silent.extend((!has_answered).then(|| node.clone()));
+        drivers.insert(node, driver);
+    }
+    // A shard may be served by another node, and a node may have stopped leading after it was asked.
+    let leftovers = Arc::new(Leftovers { unread, all_reads, limits, count: Arc::clone(count) });
+    let ask = |(node, driver): (String, Driver)| {
+        tasks::spawn(Arc::clone(&leftovers).read(driver, !silent.contains(&node)))
+    };
+    for reader in drivers.into_iter().map(ask).collect::<Vec<_>>() {
+        let _ = reader.await;
     }
 }
 
@@ -128,14 +125,69 @@ struct Limits {
     may_be_refused: bool,
 }
 
-/// Asks every node for one of these, and leaves those out that refuse and do not lead, as soon as any other
-/// serves.
-async fn leave_out_refusing(
+impl Limits {
+    fn are_over(self) -> bool {
+        self.began.elapsed() >= self.bound
+    }
+
+    /// Whether the checker takes this outcome as the answer of its node.
+    fn is_answer(self, outcome: &Outcome) -> bool {
+        match outcome {
+            Outcome::Ok(_) => true,
+            Outcome::Failed(note) => self.may_be_refused && note.kind == REFUSED,
+            Outcome::Unknown(_) => false,
+        }
+    }
+}
+
+/// The reads that their own nodes did not answer. Every node is asked for them.
+struct Leftovers {
+    /// Each read, and whether any node has answered it by now.
+    unread: Vec<(Request, AtomicBool)>,
+    /// What a node that has answered nothing yet is asked for, once nothing is unread.
+    all_reads: Vec<Request>,
+    limits: Limits,
+    count: Arc<ReadCount>,
+}
+
+impl Leftovers {
+    /// Asks one node until everything is read and the node has answered, or until the bound ends.
+    async fn read(self: Arc<Self>, mut driver: Driver, mut has_answered: bool) {
+        let is_open = |(_, is_done): &&(Request, AtomicBool)| !is_done.load(Ordering::Relaxed);
+        let mut pause = RETRY_PAUSE;
+        while self.unread.iter().any(|read| is_open(&read)) {
+            for (read, is_done) in self.unread.iter().filter(is_open) {
+                let Ok(outcome) = driver.attempt(read).await else { return };
+                has_answered |= self.limits.is_answer(&outcome);
+                if matches!(outcome, Outcome::Ok(_)) {
+                    let is_new = !is_done.swap(true, Ordering::Relaxed);
+                    self.count.done.fetch_add(u64::from(is_new), Ordering::Relaxed);
+                } else if self.limits.are_over() {
+                    return;
+                }
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(ROUND_PAUSE_MAX);
+        }
+        for read in self.all_reads.iter().cycle() {
+            if has_answered || self.limits.are_over() {
+                return;
+            }
+            let Ok(outcome) = driver.attempt(read).await else { return };
+            has_answered = self.limits.is_answer(&outcome);
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// Asks every node for one of the probes. As soon as any node serves, returns those that refuse and do not
+/// lead.
+async fn find_refusing(
     (system, live): (&Arc<dyn System>, &[Member]),
     drivers: &mut LiteMap<String, Driver>,
     probes: &[Request],
     bound: Duration,
-) {
+) -> BTreeSet<String> {
     let began = Instant::now();
     loop {
         let mut refusing = BTreeSet::new();
@@ -152,59 +204,65 @@ async fn leave_out_refusing(
                     }
                 }
                 Ok(_) => {}
-                Err(_) => return,
+                Err(_) => return BTreeSet::new(),
             }
         }
         if serves {
-            drivers.retain(|node, _| !refusing.contains(node));
+            return refusing;
         }
-        if serves || began.elapsed() > bound {
-            return;
+        if began.elapsed() > bound {
+            return BTreeSet::new();
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
-/// Reads a share; returns the reads that are left because the node refuses them.
-async fn read_all(
-    mut driver: Driver,
+/// The result of asking a node for its share.
+struct ShareRead {
+    driver: Driver,
+    has_answered: bool,
+    /// The reads that must still succeed.
+    left: Vec<Request>,
+}
+
+/// Reads a share, until its node has failed one read for too long.
+async fn read_share(
+    driver: Driver,
     share: Share,
-    Limits { began, bound, may_be_refused }: Limits,
+    limits: Limits,
     count: Arc<ReadCount>,
-) -> (Driver, Vec<Request>) {
+) -> ShareRead {
+    let mut result = ShareRead { driver, has_answered: false, left: Vec::new() };
     if share.one_is_enough {
         for task in share.must.iter().cycle() {
-            match driver.attempt(task).await {
+            match result.driver.attempt(task).await {
                 Ok(Outcome::Ok(_)) | Err(_) => break,
-                Ok(_) if began.elapsed() < bound => tokio::time::sleep(RETRY_PAUSE).await,
-                Ok(_) => break,
+                Ok(_) if limits.are_over() => break,
+                Ok(_) => tokio::time::sleep(RETRY_PAUSE).await,
             }
         }
-        return (driver, Vec::new());
+        return ShareRead { has_answered: true, ..result };
     }
-    for (place, task) in share.must.iter().enumerate() {
+    let own_node_for = OWN_NODE_FOR.min(limits.bound / 4);
+    for (index, task) in share.must.iter().enumerate() {
         let asked = Instant::now();
         loop {
-            match driver.attempt(task).await {
-                Ok(Outcome::Ok(_)) => {
-                    count.done.fetch_add(1, Ordering::Relaxed);
-                    break;
-                }
-                Ok(_) if began.elapsed() >= bound => return (driver, Vec::new()),
-                Ok(Outcome::Failed(note))
-                    if may_be_refused && note.kind == REFUSED && asked.elapsed() > REFUSES_FOR =>
-                {
-                    return (driver, share.must[place..].to_vec());
-                }
-                Ok(_) => tokio::time::sleep(RETRY_PAUSE).await,
-                Err(_) => return (driver, Vec::new()),
+            let Ok(outcome) = result.driver.attempt(task).await else { return result };
+            result.has_answered |= limits.is_answer(&outcome);
+            if matches!(outcome, Outcome::Ok(_)) {
+                count.done.fetch_add(1, Ordering::Relaxed);
+                break;
             }
+            if asked.elapsed() > own_node_for {
+                return ShareRead { left: share.must[index..].to_vec(), ..result };
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
     for task in share.more {
-        if began.elapsed() >= MORE_FOR || driver.attempt(&task).await.is_err() {
+        if limits.began.elapsed() >= MORE_FOR || result.driver.attempt(&task).await.is_err() {
             break;
         }
     }
-    (driver, Vec::new())
+    result
 }

@@ -19,6 +19,7 @@ pub(crate) mod final_reads;
 pub mod freeze;
 mod header;
 mod health;
+mod leader_watch;
 mod lifeline;
 pub(crate) mod live;
 mod online;

@@ -6,15 +6,18 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anyhow::anyhow;
+use squall_checker::judge::account::WITHOUT_CLIENTS;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::info;
 
 use super::binding::BALANCER;
 use super::crew::{Crew, Load};
+use super::enough::Recovery;
 use super::feeds::Feeds;
 use super::figures::Figures;
 use super::freeze::{self, FrozenNode, Held};
+use super::leader_watch::LeaderWatch;
 use super::lifeline::Stop;
 use super::out_of_reach::Before;
 use super::{clock_watch, enough, health};
@@ -36,6 +39,12 @@ use crate::tasks;
 
 /// How long final reads are tried where no node is ready.
 const HOPELESS: Duration = Duration::from_secs(2);
+
+/// How long the other nodes may go on starting after one has crashed, so that all errors are recorded.
+const START_AFTER_CRASH: Duration = Duration::from_secs(2);
+
+/// How long the remaining nodes get to recover, and again to be read, after a crash and a takeover.
+const SERVE_AFTER_CRASH: Duration = Duration::from_secs(5);
 
 /// A run whose sandbox, recording and cluster are there.
 pub(super) struct Run {
@@ -84,10 +93,11 @@ impl Run {
         }
         self.note_what_serves();
         let activity = Activity::new(self.crew.plan.workload.clients());
-        let mut feeds =
-            Feeds::start(&self.crew.plan, &self.folder, self.cluster.members(), &self.crew.history)
-                .map_err(|error| Stop::HarnessError(format!("change feeds: {error:#}")))?;
+        let serving = self.members_serving_clients();
+        let mut feeds = Feeds::start(&self.crew.plan, &self.folder, &serving, &self.crew.history)
+            .map_err(|error| Stop::HarnessError(format!("change feeds: {error:#}")))?;
         self.crew.unless_stopped(feeds.open()).await?;
+        let leaders = self.watch_leaders();
         let load = self.start_load(&activity);
         let figures = Figures::collect(Arc::clone(&self.cluster));
         let network = Arc::clone(&self.network);
@@ -119,20 +129,24 @@ impl Run {
                 };
                 match stormed.and(healed.map_err(|error| Stop::HarnessError(format!("{error:#}"))))
                 {
-                    Ok(()) => self.recover(&load, &activity).await.map(|bound| patience = bound),
+                    Ok(()) => {
+                        let recovered = self.unless_crashed(self.recover(&load, &activity)).await;
+                        recovered.unwrap_or(Ok(HOPELESS)).map(|bound| patience = bound)
+                    }
                     stopped => stopped,
                 }
             }
         };
         load.stop();
+        drop(leaders);
         let mut frozen = self.freeze_at_violation(&recovered, &faults).await;
         let keys = self.crew.end_load(load).await;
         let finished = match recovered {
             Ok(()) => {
                 feeds.calm_down();
-                match self.final_reads(&keys, patience).await {
-                    Ok(()) => self.crew.unless_stopped(feeds.end()).await,
-                    stopped => stopped,
+                match self.unless_crashed(self.final_reads(&keys, patience)).await {
+                    None | Some(Ok(())) => self.crew.unless_stopped(feeds.end()).await,
+                    Some(stopped) => stopped,
                 }
             }
             stopped => stopped,
@@ -151,6 +165,14 @@ impl Run {
             self.hold(why, nodes).await;
         }
         ended
+    }
+
+    /// Waits for `work`, but not for long once a node has crashed.
+    async fn unless_crashed<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let takes_over_ms =
+            self.crew.plan.system.settings().rhythm().map_or(0, |it| it.takes_over_ms);
+        let grace = SERVE_AFTER_CRASH + Duration::from_millis(takes_over_ms);
+        self.cluster.unless_crashed(grace, work).await
     }
 
     /// Notes beside the load which program serves at the first node that does.
@@ -206,23 +228,33 @@ impl Run {
     }
 
     async fn start_cluster(&self, bound: Duration) -> Result<(), Stop> {
-        let start = |member: &Member| {
+        let mut starts = JoinSet::new();
+        for member in self.cluster.members() {
             let (cluster, node) = (Arc::clone(&self.cluster), member.id.clone());
-            tasks::spawn(async move {
-                cluster.start(&node).await?;
-                cluster
-                    .wait_ready(&node, "start", bound)
-                    .await
-                    .ok_or_else(|| anyhow!("{node} never became ready"))
-            })
-        };
-        let starts: Vec<_> = self.cluster.members().iter().map(start).collect();
-        for start in starts {
-            match start.await {
-                Ok(Ok(status)) => info!(status = status.said, "ready"),
-                Ok(Err(error)) => return Err(Stop::HarnessError(format!("{error:#}"))),
-                Err(panic) => return Err(Stop::HarnessError(panic.to_string())),
+            starts.spawn(async move {
+                let ready = match cluster.start(&node).await {
+                    Ok(()) => cluster.wait_ready(&node, "start", bound).await,
+                    Err(error) => return Err((node, format!("{error:#}"))),
+                };
+                ready.ok_or_else(|| (node.clone(), format!("{node} never became ready")))
+            });
+        }
+        let mut failures = BTreeSet::new();
+        let all = async {
+            while let Some(start) = starts.join_next().await {
+                match start {
+                    Ok(Ok(status)) => info!(status = status.said, "ready"),
+                    Ok(Err(failure)) => drop(failures.insert(failure)),
+                    Err(panic) => drop(failures.insert((String::new(), panic.to_string()))),
+                }
             }
+        };
+        let is_complete = self.cluster.unless_crashed(START_AFTER_CRASH, all).await.is_some();
+        if let Some((_, why)) = failures.pop_first() {
+            return Err(Stop::HarnessError(why));
+        }
+        if !is_complete {
+            return Err(Stop::HarnessError("a node exited before all were ready".into()));
         }
         // Whoever examines clients wants each of them new.
         let clients = if self.examine { 0 } else { self.crew.plan.workload.clients() };
@@ -230,18 +262,22 @@ impl Run {
         let begun = self.crew.begin(nodes, clients, &self.folder).await;
         begun.map_err(|error| Stop::HarnessError(format!("{error:#}")))?;
         self.cluster.are_set_up();
+        if let SystemPlan::ClusterFile(settings) = &self.crew.plan.system
+            && settings.cluster.usual.flush_after_setup
+        {
+            let cluster = Arc::clone(&self.cluster);
+            let flushed = tasks::blocking(move || cluster.flush_disks()).await;
+            let flushed = flushed.unwrap_or_else(|panic| Err(panic.into()));
+            flushed.map_err(|error| Stop::HarnessError(format!("{error:#}")))?;
+        }
         Ok(())
     }
 
     /// Examines the clients where they run, and leaves what was found in the run folder.
     async fn examine_clients(&self) -> Result<(), Stop> {
-        let (cluster, port) = (Arc::clone(&self.cluster), self.crew.plan.system.port());
-        let rhythm = self.crew.plan.system.settings().rhythm();
-        let examined = self
-            .crew
-            .clients
-            .spawn(async move { examination::examine(&cluster, port, rhythm).await })
-            .await;
+        let (cluster, plan) = (Arc::clone(&self.cluster), self.crew.plan.clone());
+        let examination = async move { examination::examine(&cluster, &plan).await };
+        let examined = self.crew.clients.spawn(examination).await;
         let found = examined.map_err(|panic| Stop::HarnessError(panic.to_string()))?;
         let text = codec::pretty(&found);
         std::fs::write(self.folder.examination(), text)
@@ -254,9 +290,29 @@ impl Run {
                 let balancer = Member { id: BALANCER.into(), address };
                 ([balancer].into(), 1)
             }
-            None => (self.cluster.nodes().into(), self.cluster.members().len()),
+            None => {
+                let serving = self.members_serving_clients();
+                let n_serving = serving.len();
+                (
+                    serving.into_iter().chain(self.cluster.spares().iter().cloned()).collect(),
+                    n_serving,
+                )
+            }
         };
         self.crew.start_load((self.cluster.system(), &nodes), n_members, activity)
+    }
+
+    /// The members whose client port has opened.
+    fn members_serving_clients(&self) -> Vec<Member> {
+        let members = self.cluster.members().iter();
+        members.filter(|member| self.cluster.system().serves_clients(member)).cloned().collect()
+    }
+
+    fn watch_leaders(&self) -> Option<LeaderWatch> {
+        let cluster = Arc::clone(&self.cluster);
+        let is_running = move |node: &str| cluster.is_running(node);
+        let (system, nodes) = (self.cluster.system(), self.cluster.nodes());
+        LeaderWatch::start(&self.crew.plan, system, nodes, is_running, &self.crew.history)
     }
 
     /// Warm-up and storm: the schedule, played to its end.
@@ -273,7 +329,7 @@ impl Run {
             ))
             .await?;
         let warm = Instant::now();
-        let enough = enough::operations(&self.crew.plan, activity, 0, timing.warm_up_ms);
+        let enough = enough::warm_up(&self.crew.plan, activity);
         self.crew.unless_stopped(enough).await?;
         // The whole schedule comes later by as much.
         let began = load.began + warm.elapsed();
@@ -289,39 +345,39 @@ impl Run {
     /// tried: where no node got ready, to wait as long again would show nothing new.
     async fn recover(&self, load: &Load, activity: &Activity) -> Result<Duration, Stop> {
         self.crew.enter_phase("recovery");
-        let (began, n_before) = (Instant::now(), activity.succeeded());
+        let recovery = Recovery::begin(activity);
         let bound = Duration::from_millis(self.crew.plan.timing.recovery_bound_ms);
-        let ask = |member: &Member| {
+        // Dropping the set ends the questions that are still open.
+        let mut asks = JoinSet::new();
+        for member in self.cluster.members().iter().filter(|it| self.cluster.is_running(&it.id)) {
             let (cluster, node) = (Arc::clone(&self.cluster), member.id.clone());
-            tasks::spawn(async move { cluster.wait_ready(&node, "recovery", bound).await })
-        };
-        let live =
-            self.cluster.members().iter().filter(|member| self.cluster.is_running(&member.id));
-        let asks: Vec<_> = live.map(ask).collect();
+            asks.spawn(async move { cluster.wait_ready(&node, "recovery", bound).await });
+        }
         let mut is_any_ready = false;
-        for ask in asks {
-            // Not becoming ready is a finding, which the judge weighs.
-            if let Ok(Some(_)) = self.crew.unless_stopped(ask).await? {
-                is_any_ready = true;
-            }
+        // Not becoming ready is a finding, which the judge weighs.
+        while let Some(asked) = self.crew.unless_stopped(asks.join_next()).await? {
+            is_any_ready |= matches!(asked, Ok(Some(_)));
         }
         // If the storm ended late, clients still get half of the recovery to prove that the cluster
         // serves again.
         let planned = load.began + Duration::from_millis(self.crew.plan.timing.total_ms());
-        let least = began + Duration::from_millis(self.crew.plan.timing.recovery_ms / 2);
+        let least = recovery.began + Duration::from_millis(self.crew.plan.timing.recovery_ms / 2);
         self.crew.unless_stopped(tokio::time::sleep_until(planned.max(least))).await?;
         if !is_any_ready {
             return Ok(HOPELESS.min(bound));
         }
-        let plan = &self.crew.plan;
-        let enough = enough::operations(plan, activity, n_before, plan.timing.recovery_ms);
-        self.crew.unless_stopped(enough).await?;
+        self.crew.unless_stopped(recovery.wait_for_evidence(&self.crew.plan, activity)).await?;
         Ok(bound)
     }
 
     async fn final_reads(&self, keys: &BTreeSet<Arc<str>>, bound: Duration) -> Result<(), Stop> {
-        let live = self.cluster.members().iter();
-        let live = live.filter(|member| self.cluster.is_running(&member.id)).cloned().collect();
+        let mut live = self.members_serving_clients();
+        let mut without_clients = self.cluster.member_names();
+        without_clients.retain(|node| live.iter().all(|member| member.id != *node));
+        if !without_clients.is_empty() {
+            self.crew.history.tell(WITHOUT_CLIENTS.into(), without_clients.into());
+        }
+        live.retain(|member| self.cluster.is_running(&member.id));
         self.crew.final_reads((self.cluster.system(), live), keys, bound).await
     }
 }

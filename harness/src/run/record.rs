@@ -14,6 +14,8 @@
 mod clock;
 mod handle;
 pub(crate) mod line;
+#[cfg(test)]
+mod lost_writes;
 mod seal;
 mod tap;
 pub(crate) mod transaction;

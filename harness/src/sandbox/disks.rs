@@ -25,6 +25,7 @@ use rustix::net::{
 use serde::{Deserialize, Serialize};
 use squall_nemeses::disk::whole::{self, Caught};
 use squall_nemeses::disk::{self, Caching, Disk, Rules, Served};
+use squall_nemeses::syscalls;
 use tracing::warn;
 
 /// How long an old mount may take to go after its node's last process: it writes back what was
@@ -107,11 +108,13 @@ fn serve_all(node: &str, disk: &Disk, listener: &UnixListener) {
     let mut last: Option<Served> = None;
     for caller in listener.incoming() {
         let served = caller.context("accept").and_then(|caller| {
-            let (device, calls) = receive(&caller)?;
+            let (device, calls, forward) = receive(&caller)?;
             wait_until_over(last.take())?;
             let served = disk.serve(device, Caching::Through)?;
             match calls {
-                Some(calls) => disk.heed_syncs(Caught { calls, init: caller })?,
+                Some(calls) => {
+                    disk.heed_calls(Caught { calls, init: caller }, forward.map(UnixStream::from))?
+                }
                 None => warn!(node, "calls of `sync` and `syncfs` make nothing durable here"),
             }
             Ok(served)
@@ -149,20 +152,22 @@ impl<'a> Mounting<'a> {
     }
 
     /// Second half, in the finished tree. Whoever touches the folder waits until it is served. What
-    /// this thread starts from now on has its calls of `sync` answered by the server.
-    pub(super) fn finish(self) -> Result<()> {
+    /// this thread starts from now on has its calls of `sync` answered by the server. `clock` is the
+    /// node's clock page, if it has one.
+    pub(super) fn finish(self, clock: Option<&Path>) -> Result<()> {
         disk::mount(&self.device, &self.door.folder)?;
         let asked = self.server.try_clone().context("share the way to the disk's server")?;
         whole::write_back_when_asked(asked, self.door.folder.clone())?;
         // Without it the store still runs, and the server says what is missing.
-        let calls = whole::catch().ok();
+        let calls = syscalls::intercept(clock, true).ok().flatten();
+        let calls = calls.into_iter().flat_map(|calls| [calls.listener, calls.forward]);
         // Our descriptors close here: were they kept, a server's end would not be the disk's.
-        send(&self.server, [Some(self.device), calls].into_iter().flatten().collect())
+        send(&self.server, [self.device].into_iter().chain(calls).collect())
     }
 }
 
 fn send(through: &UnixStream, descriptors: Vec<OwnedFd>) -> Result<()> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut buffer = SendAncillaryBuffer::new(&mut space);
     let descriptors: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();
     if !buffer.push(SendAncillaryMessage::ScmRights(&descriptors)) {
@@ -173,9 +178,9 @@ fn send(through: &UnixStream, descriptors: Vec<OwnedFd>) -> Result<()> {
     Ok(())
 }
 
-/// The device, and where calls of `sync` are heard, if the kernel tells of them.
-fn receive(from: &UnixStream) -> Result<(OwnedFd, Option<OwnedFd>)> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+/// The device and, if calls can be intercepted, their listener and the socket to forward them to.
+fn receive(from: &UnixStream) -> Result<(OwnedFd, Option<OwnedFd>, Option<OwnedFd>)> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut buffer = RecvAncillaryBuffer::new(&mut space);
     recvmsg(from, &mut [IoSliceMut::new(&mut [0])], &mut buffer, RecvFlags::CMSG_CLOEXEC)
         .context("take the disk's device")?;
@@ -184,7 +189,7 @@ fn receive(from: &UnixStream) -> Result<(OwnedFd, Option<OwnedFd>)> {
         _ => Vec::new(),
     });
     let device = descriptors.next().context("the node's init ended before it sent its device")?;
-    Ok((device, descriptors.next()))
+    Ok((device, descriptors.next(), descriptors.next()))
 }
 
 #[cfg(test)]
@@ -200,7 +205,7 @@ mod tests {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(b"the same file").unwrap();
         send(&here, vec![file.try_clone().unwrap().into()]).unwrap();
-        let (received, other) = receive(&there).unwrap();
+        let (received, other, _) = receive(&there).unwrap();
         assert!(other.is_none());
         let mut received = File::from(received);
         received.rewind().unwrap();

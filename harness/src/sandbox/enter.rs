@@ -316,6 +316,7 @@ pub fn settle(folder: &Path, binaries: &[PathBuf], open: &[PathBuf]) -> Result<(
         open,
         files: binaries,
         close: None,
+        kept: &[],
         bare_devices: false,
     })
 }

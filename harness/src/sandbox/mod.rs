@@ -29,6 +29,7 @@ pub mod network;
 pub mod overlay;
 pub mod pids;
 pub mod place;
+pub(crate) mod scratch;
 pub mod shown;
 pub mod time;
 pub mod user;

@@ -47,6 +47,8 @@ pub(super) struct Tree<'a> {
     pub(super) files: &'a [PathBuf],
     /// A folder that is writable now and shall be read-only but for `writable`.
     pub(super) close: Option<&'a Path>,
+    /// Folders of [`SCRATCH`] that show these folders instead of a fresh file system.
+    pub(super) kept: &'a [(&'static str, PathBuf)],
     /// Whether `/dev` is left with [`DEVICES`] only. A read-only mount does not keep root from
     /// writing to a device.
     pub(super) bare_devices: bool,
@@ -64,6 +66,8 @@ pub(super) fn build(tree: &Tree<'_>) -> Result<()> {
     let folder = detach(tree.writable)?;
     let open =
         tree.open.iter().map(|path| Ok((path, detach(path)?))).collect::<Result<Vec<_>>>()?;
+    let kept = tree.kept.iter().map(|(seen, path)| Ok((*seen, detach(path)?)));
+    let kept = kept.collect::<Result<Vec<_>>>()?;
     let mut squall =
         File::open(tree.squall).with_context(|| format!("open {}", tree.squall.display()))?;
     let devices = if tree.bare_devices { detach_devices()? } else { Vec::new() };
@@ -87,6 +91,10 @@ pub(super) fn build(tree: &Tree<'_>) -> Result<()> {
         attach_devices(&devices)?;
     }
     for path in SCRATCH.iter().filter(|path| Path::new(path).is_dir()) {
+        if let Some((_, detached)) = kept.iter().find(|(seen, _)| seen == path) {
+            attach(detached, Path::new(path))?;
+            continue;
+        }
         mount::mount(
             "tmpfs",
             *path,

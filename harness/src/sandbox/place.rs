@@ -26,7 +26,7 @@ use super::container::Container;
 use super::disks::{Door, Mounting};
 use super::enter::die_with_parent;
 use super::mounts::{self, SQUALL, Tree};
-use super::time;
+use super::{scratch, time, user};
 use crate::codec;
 use crate::supervise::spawn_unblocked;
 
@@ -167,6 +167,8 @@ pub fn init(spec: &str) -> Result<i32> {
             .with_context(|| format!("join the control group of {}", door.display()))?;
     }
     nix::unistd::sethostname(&launch.node).context("set the host name")?;
+    let kept = scratch::folders(&launch.node)?;
+    scratch::skip_earlier_pids(&launch.node)?;
     let disk = launch.disk.as_ref().map(Mounting::begin).transpose().context("have a disk")?;
     let files = [launch.command.program.clone()]
         .into_iter()
@@ -182,14 +184,21 @@ pub fn init(spec: &str) -> Result<i32> {
         open: &[],
         files: &files,
         close: Some(&launch.run_folder),
+        kept: &kept,
         bare_devices: true,
     })?;
-    disk.map(Mounting::finish).transpose().context("mount the node's disk")?;
+    if let Some(home) = launch.command.env.get("HOME") {
+        user::set_home(home)?;
+    }
+    let clock = launch.clock.as_ref().map(|clock| &*clock.page);
+    match disk {
+        Some(disk) => disk.finish(clock).context("mount the node's disk")?,
+        // Without it the store still runs, and its log says what is missing.
+        None => drop(squall_nemeses::syscalls::intercept(clock, false)),
+    }
     mounts::guard_sysctls()?;
     if let Some(container) = Container::of(&launch.command)? {
-        container
-            .build(launch.clock.as_ref().map(|clock| &*clock.page))
-            .context("build the file tree of the image")?;
+        container.build(clock).context("build the file tree of the image")?;
     }
     // Ends when our pid was told.
     std::io::stdin().read_to_end(&mut Vec::new()).context("wait for the launcher")?;

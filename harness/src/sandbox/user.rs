@@ -21,6 +21,9 @@ use crate::codec;
 /// The user's and the group's number.
 const ID: u32 = 1000;
 
+/// The home of clients and of other commands that run outside the nodes.
+const COMMANDS_HOME: &str = "/tmp";
+
 /// Where the files stand that name users and hosts inside; a fresh file system, so that nothing of
 /// the host changes.
 const NAMES: &str = "/run/squall";
@@ -86,7 +89,8 @@ pub fn become_and_run(task: &str) -> Result<i32> {
     if let Some((line, mark)) = task.first.as_ref().filter(|(_, mark)| !mark.exists()) {
         begin(line, mark)?;
     }
-    let error = Command::new("/bin/sh").args(["-c", &task.run]).exec();
+    let home = std::env::var_os("HOME").unwrap_or_else(|| COMMANDS_HOME.into());
+    let error = Command::new("/bin/sh").args(["-c", &task.run]).env("HOME", home).exec();
     Err(error).context("start /bin/sh")
 }
 
@@ -144,6 +148,24 @@ pub(super) fn sync_tree(folder: &Path) -> std::io::Result<()> {
     fs::File::open(folder)?.sync_all()
 }
 
+fn passwd_line(home: &str) -> String {
+    format!("node:x:{ID}:{ID}:node:{home}:/bin/sh")
+}
+
+/// In a node's file tree: makes `home` the home of the user `node` in the user database, where a JVM looks
+/// for it instead of in `$HOME`.
+pub(super) fn set_home(home: &str) -> Result<()> {
+    let (passwd, own) = ("/etc/passwd", Path::new(NAMES).join("passwd"));
+    let (users, line) =
+        (fs::read_to_string(passwd).unwrap_or_default(), passwd_line(COMMANDS_HOME));
+    // The file has no way to write these two characters.
+    if !users.contains(&line) || home.contains([':', '\n']) {
+        return Ok(());
+    }
+    fs::write(&own, users.replace(&line, &passwd_line(home))).context("write the node's users")?;
+    rustix::mount::mount_bind(&own, passwd).context("cover /etc/passwd")
+}
+
 /// Lets programs inside find the user `node` and the hosts by name: `n1`, `n2`, …
 ///
 /// # Errors
@@ -156,7 +178,8 @@ pub fn name_users_and_hosts<'a>(
         (
             "passwd",
             format!(
-                "root:x:0:0:root:/root:/bin/sh\nnode:x:{ID}:{ID}:node:/tmp:/bin/sh\nnobody:x:65534:65534:nobody:/nonexistent:/bin/false\n"
+                "root:x:0:0:root:/root:/bin/sh\n{}\nnobody:x:65534:65534:nobody:/nonexistent:/bin/false\n",
+                passwd_line(COMMANDS_HOME)
             ),
         ),
         ("group", format!("root:x:0:\nnode:x:{ID}:\nnogroup:x:65534:\n")),

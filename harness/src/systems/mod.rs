@@ -192,6 +192,11 @@ pub trait System: Send + Sync {
     /// A client that talks to this member and to no other.
     fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient>;
 
+    /// Whether clients can be sent to this member. After [`System::begin`], at least one serves them.
+    fn serves_clients(&self, _member: &Member) -> bool {
+        true
+    }
+
     /// The nodes that hold a key, if the system can say; asked of any member.
     fn replicas<'a>(
         &'a self,

@@ -20,8 +20,8 @@ const CYCLES: u64 = 3;
 /// after a kill, and a minute while other programs keep the disk busy.
 const RETURNS_SLOWER: u64 = 15;
 
-/// Bounds of a usual run.
-const TOTAL_MS: RangeInclusive<u64> = 15_000..=60_000;
+/// Shortest default run.
+const TOTAL_MS_MIN: u64 = 15_000;
 
 /// What is known of a store's own times, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,17 +44,26 @@ impl Rhythm {
         self.lasts_ms().end() + self.returns_ms + PAUSE_MS
     }
 
-    /// How much longer than others the store may take to be ready after the last heal.
+    /// How much longer than others the store may take to serve again after the last heal.
     pub(crate) fn patience_ms(self) -> u64 {
-        self.returns_ms.saturating_mul(RETURNS_SLOWER).min(*TOTAL_MS.end() * 5)
+        self.returns_ms * RETURNS_SLOWER + 2 * self.takes_over_ms
+    }
+
+    /// How much longer than others the store may take for any other step, such as its start or its
+    /// `setup`.
+    pub(crate) fn allowance_ms(self) -> u64 {
+        3 * self.returns_ms + 2 * self.takes_over_ms
     }
 
     /// How long a run is in which so many kinds of faults appear, and three at the least. `storm_ms` is
     /// the length of the storm in a run of some length.
     pub(crate) fn total_ms(self, n_kinds: usize, storm_ms: impl Fn(u64) -> u64) -> u64 {
         let needed_ms = self.cycle_ms().saturating_mul(CYCLES.max(n_kinds as u64));
-        let mut totals = TOTAL_MS.step_by(1_000);
-        totals.find(|total_ms| storm_ms(*total_ms) >= needed_ms).unwrap_or(*TOTAL_MS.end())
+        let mut total_ms = TOTAL_MS_MIN;
+        while storm_ms(total_ms) < needed_ms {
+            total_ms += 1_000;
+        }
+        total_ms
     }
 }
 
@@ -63,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_has_three_full_cycles_within_a_minute() {
+    fn a_run_has_three_full_cycles_however_slow_the_store_is() {
         let storm_ms = |total_ms: u64| total_ms - total_ms / 7 - total_ms / 6;
         let of = |returns_ms, takes_over_ms| Rhythm { returns_ms, takes_over_ms };
         assert_eq!(of(0, 300).total_ms(3, storm_ms), 15_000, "a fast store needs no more");
@@ -72,6 +81,7 @@ mod tests {
         let total_ms = slow.total_ms(1, storm_ms);
         assert!((3 * slow.cycle_ms()..60_000).contains(&total_ms), "{total_ms}");
         assert!(slow.total_ms(4, storm_ms) > total_ms, "each kind that is named has its turn");
-        assert_eq!(of(30_000, 60_000).total_ms(1, storm_ms), 60_000);
+        let slowest = of(30_000, 60_000);
+        assert!(storm_ms(slowest.total_ms(1, storm_ms)) >= 3 * slowest.cycle_ms());
     }
 }

@@ -46,7 +46,7 @@ fn stores_that_ask_no_clock_are_valid_while_clocks_are_wrong_and_the_hosts_is_ri
     for system in ["quorum", "raft"] {
         let run = squall.run(&["run", system, "--faults", "clock", "--seed", "7", "--time", "8s"]);
         assert_eq!(exit_code(&run), 0, "{}", run.text());
-        assert!(!run.stdout.contains("note:"), "{}", run.stdout);
+        assert!(!run.stdout.contains("clock faults"), "{}", run.stdout);
         let (bitten, healed) = (seen(&squall, "probed"), seen(&squall, "healed"));
         assert!(bitten.len() >= 3 && healed.len() == bitten.len(), "{bitten:?} {healed:?}");
         for proof in bitten.iter().chain(&healed) {

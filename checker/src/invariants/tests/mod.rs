@@ -173,7 +173,8 @@ fn without_an_observation_nothing_is_proved() {
     }
     assert_eq!(
         said(unseen[0].0, unseen[0].1),
-        "vacuous: nothing was taken out of the queue, so nothing is proved"
+        "vacuous: nothing was taken out of the queue, so nothing is proved\n  \
+         remedy: the history needs successful reads with the values they returned"
     );
 }
 

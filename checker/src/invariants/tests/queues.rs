@@ -111,7 +111,10 @@ fn a_drain_may_not_say_what_it_took() {
 
 #[test]
 fn a_total_queue_ends_empty() {
-    insta::assert_snapshot!(said(TotalQueue, "enqueue 1 0 1 1"), @"vacuous: nothing was taken out of the queue, so nothing is proved");
+    insta::assert_snapshot!(said(TotalQueue, "enqueue 1 0 1 1"), @r"
+    vacuous: nothing was taken out of the queue, so nothing is proved
+      remedy: the history needs successful reads with the values they returned
+    ");
     check(
         TotalQueue,
         "enqueue 1 0 1 1\nenqueue 2 0 - -\ndequeue null 2 3 1\ndequeue null 2 3 2",

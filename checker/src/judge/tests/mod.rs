@@ -1,5 +1,6 @@
 //! Every rule both ways, and every combination of verdicts, on small histories made for it.
 
+mod account;
 mod answers;
 mod guesses;
 mod logs;

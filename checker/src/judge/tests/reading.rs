@@ -124,7 +124,7 @@ fn a_process_may_have_a_name() {
 }
 
 #[test]
-fn a_function_of_somebody_else_is_no_write() {
+fn a_function_of_somebody_else_is_not_understood() {
     let story = good_but(|story| {
         for kind in ["invoke", "ok"] {
             story
@@ -133,10 +133,7 @@ fn a_function_of_somebody_else_is_no_write() {
         }
     });
     let findings = judged(&story).findings;
-    assert!(
-        findings.iter().all(|finding| !finding.message.contains("was written")),
-        "{findings:#?}"
-    );
+    assert!(findings[0].message.contains("is not an operation of a register"), "{findings:#?}");
 }
 
 #[test]

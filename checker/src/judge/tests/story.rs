@@ -28,7 +28,7 @@ impl Story {
     pub(super) fn good() -> Story {
         let mut story = Story {
             header: Some(
-                json!({"squall_history": 1, "requested": ["partition"], "nodes": ["n1", "n2", "n3"], "clients": 2}),
+                json!({"squall_history": 1, "requested": ["partition"], "nodes": ["n1", "n2", "n3"], "clients": 1}),
             ),
             warm_up: 100,
             recovery: 100,

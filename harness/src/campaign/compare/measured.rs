@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use squall_checker::history::History;
+use squall_checker::judge::timeline::Timeline;
 use squall_checker::staleness::{
     Atomicity, Registers, atomicity, client_of, gaps, session_breaches, stale_reads,
 };
@@ -16,6 +17,7 @@ use crate::campaign::compare::load::Tail;
 use crate::codec;
 use crate::report::debug_build;
 use crate::report::numbers::{FirstSuccess, Numbers};
+use crate::report::outages::{Availability, Outages};
 use crate::results::left::{Finding, last_words};
 use crate::results::{self, LATEST, RunFolder};
 
@@ -56,6 +58,12 @@ pub(crate) struct Measured {
     /// The longest time from a fault, and from its heal, to the next success of any client.
     pub(crate) outage_ms: Option<f64>,
     pub(crate) after_heal_ms: Option<f64>,
+    /// The longest time in which no read, and no write, was answered.
+    pub(crate) read_outage_ms: Option<f64>,
+    pub(crate) write_outage_ms: Option<f64>,
+    /// The share of the time without such an outage.
+    pub(crate) read_availability: Option<f64>,
+    pub(crate) write_availability: Option<f64>,
     /// Faults that were not injected.
     pub(crate) skipped: u64,
     /// Most nodes that were down at once.
@@ -70,6 +78,13 @@ pub(crate) struct Measured {
     pub(crate) over_time: Vec<Window>,
     #[serde(skip)]
     pub(crate) inside: Inside,
+}
+
+impl Measured {
+    /// The longer of the outages of reads and writes.
+    pub(crate) fn worst_outage_ms(&self) -> Option<f64> {
+        self.read_outage_ms.into_iter().chain(self.write_outage_ms).reduce(f64::max)
+    }
 }
 
 /// The smallest proof of a violation.
@@ -194,6 +209,7 @@ fn of_folder(folder: &RunFolder) -> Option<Measured> {
 fn of_history(history: &History, inside: Inside) -> Measured {
     let numbers = Numbers::of(history, false);
     let load = Load::of(history);
+    let Outages { reads, writes } = Outages::of(history, &Timeline::of(history));
     let operations = numbers.outcomes.all();
     let felt = || numbers.faults.iter().filter_map(|fault| fault.felt.as_ref());
     let each = |count: Option<f64>| count.map(|count| count / operations.max(1) as f64);
@@ -215,6 +231,10 @@ fn of_history(history: &History, inside: Inside) -> Measured {
         shares: load.shares(),
         outage_ms: longest(felt().map(|felt| felt.first_success)),
         after_heal_ms: longest(felt().map(|felt| felt.first_success_healed)),
+        read_outage_ms: reads.map(|reads| reads.longest_ms as f64),
+        write_outage_ms: writes.map(|writes| writes.longest_ms as f64),
+        read_availability: reads.and_then(Availability::share),
+        write_availability: writes.and_then(Availability::share),
         skipped: numbers.faults.iter().filter(|fault| fault.skipped.is_some()).count() as u64,
         crashed: load.crashed(),
         converged_ms: inside.converged_ms,

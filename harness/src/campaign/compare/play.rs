@@ -206,6 +206,21 @@ impl Job {
     }
 }
 
+impl Options {
+    /// The longest default run of any setting whose cluster file has `returns` or `takes_over`; 0 if there
+    /// is none. A setting that cannot be planned is reported when it is run.
+    pub(crate) fn time_for_slow_stores_ms(&self) -> u64 {
+        let default_ms = |variant: &Variant, faults: &String| {
+            let mut words = words(self, variant, faults, 0);
+            words.retain(|word| !word.starts_with("--time="));
+            let plan = of_words(&words).ok().filter(|plan| !plan.schedule.is_empty())?;
+            plan.system.settings().rhythm().map(|_| plan.timing.total_ms())
+        };
+        let of_variant = |variant| self.faults.iter().filter_map(move |it| default_ms(variant, it));
+        self.variants.iter().flat_map(of_variant).max().unwrap_or(0)
+    }
+}
+
 /// The same seed for all settings, so that each gets the same operations and the same storm.
 fn words(options: &Options, variant: &Variant, faults: &str, repetition: u32) -> Vec<String> {
     let seed = derived_seed(options.seed, repetition.into());

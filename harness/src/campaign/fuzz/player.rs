@@ -14,6 +14,7 @@ use super::next::{Chooser, Job, UnderWay};
 use super::record::{Record, RunId, Why};
 use super::shrunk::Shrink;
 use super::store::Store;
+use crate::campaign::deadline::{Deadline, PLANNED_MAX};
 use crate::campaign::{ChildRun, Order, outcomes};
 use crate::options::plan::is_cluster_file;
 use crate::report::{Card, stdout};
@@ -23,10 +24,6 @@ use crate::results::left::{Left, last_words};
 use crate::results::{self, LATEST};
 use crate::supervise::Signals;
 use crate::systems::cluster_file::Settings;
-
-/// A run that takes longer hangs. The longest that are drawn last 10 s, and have a minute for slow
-/// starts and heals.
-const RUN_MAX: Duration = Duration::from_secs(120);
 
 /// A simulated run that takes longer hangs.
 const SIMULATED_MAX: Duration = Duration::from_secs(60);
@@ -60,6 +57,8 @@ struct Running {
     job: Job,
     began: Instant,
     child: ChildRun,
+    /// The limit of a real run.
+    deadline: Deadline,
 }
 
 /// A night under way.
@@ -71,12 +70,22 @@ pub(super) struct Player<'a> {
     news_at: Duration,
     /// Whether only simulated runs are left, which could go on for ever.
     is_ending: bool,
+    /// The longest limit of any run so far.
+    longest_run: Duration,
 }
 
 impl<'a> Player<'a> {
     pub(super) fn new(chooser: Chooser<'a>, store: Store) -> Player<'a> {
         let (running, began) = (Vec::new(), Instant::now());
-        Player { chooser, store, running, began, news_at: NEWS, is_ending: false }
+        Player {
+            chooser,
+            store,
+            running,
+            began,
+            news_at: NEWS,
+            is_ending: false,
+            longest_run: PLANNED_MAX,
+        }
     }
 
     pub(super) fn into_store(self) -> Store {
@@ -140,6 +149,7 @@ impl<'a> Player<'a> {
             Job::Shrink { .. } => self.store.scratch_of_shrink(),
         };
         fs::create_dir_all(&out).with_context(|| format!("make {}", out.display()))?;
+        let deadline = Deadline::start(&out, PLANNED_MAX, Duration::ZERO);
         let child = match &job {
             Job::Shrink { shrink, limit } => match shrink.begin(&self.store, *limit) {
                 Ok(child) => child,
@@ -153,7 +163,7 @@ impl<'a> Player<'a> {
                 ChildRun::start(&out, Order { words, says: Some(says), ..Order::default() })?
             }
         };
-        self.running.push(Running { job, began: Instant::now(), child });
+        self.running.push(Running { job, began: Instant::now(), child, deadline });
         Ok(())
     }
 
@@ -210,25 +220,27 @@ impl<'a> Player<'a> {
     fn collect(&mut self) -> Result<()> {
         let mut place = 0;
         while place < self.running.len() {
-            let hangs = self.hangs(&self.running[place]);
+            let hangs = self.hangs(place);
             // What it has played by then counts.
             let is_late = self.is_late(&self.running[place]);
             let run = &mut self.running[place];
             if hangs || is_late {
                 run.child.kill();
             }
-            if !hangs && !is_late && run.child.ended()?.is_none() {
+            let Some(status) = run.child.ended()? else {
                 place += 1;
                 continue;
-            }
-            let Running { job, began, .. } = self.running.swap_remove(place);
+            };
+            let Running { job, began, mut deadline, .. } = self.running.swap_remove(place);
             let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
             match job {
                 Job::Shrink { shrink, .. } => {
                     self.enter_shrink(*shrink, began.elapsed(), false)?;
                 }
                 Job::Run { id, words, system } => {
-                    let mut record = self.record(id, words, system, hangs);
+                    let is_saved = status.code().is_none() && deadline.save_violation();
+                    let missed_limit = (hangs && !is_saved).then(|| deadline.limit());
+                    let mut record = self.record(id, words, system, missed_limit);
                     record.took_ms = took_ms;
                     self.enter(record)?;
                 }
@@ -297,11 +309,16 @@ impl<'a> Player<'a> {
         share.map_or(BATCH_MAX, |share| share.clamp(Duration::from_secs(1), BATCH_MAX))
     }
 
-    fn hangs(&self, run: &Running) -> bool {
+    fn hangs(&mut self, index: usize) -> bool {
+        let run = &mut self.running[index];
+        let elapsed = run.began.elapsed();
         match run.job {
-            Job::Run { .. } => run.began.elapsed() > RUN_MAX,
-            Job::Shrink { limit, .. } => run.began.elapsed() > limit.most(RUN_MAX),
-            Job::Batch { id, .. } => self.is_silent(id) && run.began.elapsed() > SIMULATED_MAX,
+            Job::Run { .. } => {
+                self.longest_run = self.longest_run.max(run.deadline.limit());
+                run.deadline.has_passed()
+            }
+            Job::Shrink { limit, .. } => elapsed > limit.most(self.longest_run),
+            Job::Batch { id, .. } => self.is_silent(id) && elapsed > SIMULATED_MAX,
         }
     }
 
@@ -313,20 +330,27 @@ impl<'a> Player<'a> {
         ages.min().is_none_or(|age| age > SIMULATED_MAX)
     }
 
-    fn record(&self, id: RunId, words: Vec<String>, system: String, hangs: bool) -> Record {
+    /// `missed_limit` is the limit of a run that hung and has no verdict.
+    fn record(
+        &self,
+        id: RunId,
+        words: Vec<String>,
+        system: String,
+        missed_limit: Option<Duration>,
+    ) -> Record {
         let out = self.store.scratch(id);
-        let left = Left::by_last_run_in(&out).filter(|_| !hangs);
+        let left = Left::by_last_run_in(&out).filter(|_| missed_limit.is_none());
         let named = system_of(&system);
         let found = left.as_ref().and_then(|left| group::of(&named, left));
         let unstarted = left.as_ref().and_then(Left::unstarted);
         let unstarted = unstarted.map(|words| format!("{UNSTARTED}{words}"));
         let (why, number, attempt) = id;
         let decisive = || left.as_ref().and_then(|left| left.findings.first());
-        let message = match (&found, hangs) {
+        let message = match (&found, missed_limit) {
             (Some((_, message)), _) => message.clone(),
-            (None, false) if unstarted.is_some() => unstarted.unwrap_or_default(),
-            (None, true) => format!("it did not end within {} s", RUN_MAX.as_secs()),
-            (None, false) => {
+            (None, None) if unstarted.is_some() => unstarted.unwrap_or_default(),
+            (None, Some(limit)) => format!("it did not end within {} s", limit.as_secs()),
+            (None, None) => {
                 decisive().map_or_else(|| last_words(&out), |finding| finding.message.clone())
             }
         };

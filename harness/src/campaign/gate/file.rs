@@ -82,7 +82,7 @@ pub(crate) struct Check {
     /// The old program, beside which the new one is measured.
     #[serde(default)]
     pub(crate) against: Option<PathBuf>,
-    /// Longest time from a fault to the next success of any client.
+    /// Longest outage, of reads or of writes.
     #[serde(default)]
     pub(crate) max_outage_ms: Option<f64>,
     /// Slowest read of a hundred, during the storm.

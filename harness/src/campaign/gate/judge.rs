@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::file::{Arm, Check, Expected};
 use crate::campaign::compare::{Measured, Span};
+use crate::report::outages::SLOW_ANSWER_MS;
 use crate::report::words::plural;
 use crate::statistics::{median_interval, rate_at_most};
 use crate::systems::program::Program;
@@ -100,9 +101,16 @@ fn never_started(runs: &[Measured]) -> Option<&str> {
 type Figure = fn(&Measured) -> Option<f64>;
 
 const FIGURES: [(&str, Figure); 3] = [
-    ("outage", |run| run.outage_ms),
+    ("outage", Measured::worst_outage_ms),
     ("read p99", |run| run.read.map(|it| it.p99_ms)),
     ("write p99", |run| run.write.map(|it| it.p99_ms)),
+];
+
+/// The same for ratios. Shorter outages cannot be told from slow answers, and count as equal.
+const RATIO_FIGURES: [(&str, Figure); 3] = [
+    ("outage", |run| Some(run.worst_outage_ms()?.max(SLOW_ANSWER_MS as f64))),
+    FIGURES[1],
+    FIGURES[2],
 ];
 
 /// The outcome, the worst of all that was asked, with each answer.
@@ -128,7 +136,9 @@ pub(super) fn judge(check: &Check, runs: &Runs) -> (Outcome, Vec<Answer>) {
         format!("it did not start in {} runs, so nothing is compared: {words}", runs.old.len())
     });
     all.extend(why.map(|why| Answer::new(Outcome::Unknown, "the old version", why)));
-    for ((name, figure), limit) in FIGURES.into_iter().zip(ratios).filter(|_| no_old.is_none()) {
+    for ((name, figure), limit) in
+        RATIO_FIGURES.into_iter().zip(ratios).filter(|_| no_old.is_none())
+    {
         all.extend(limit.map(|limit| relative(name, limit, figure, runs, check.runs())));
     }
     if runs.programs.len() > 1 {
@@ -221,11 +231,7 @@ fn within(name: &str, limit_ms: f64, figures: Vec<f64>) -> Answer {
     let mut said = format!("{least:.0} to {most:.0} ms");
     let outcome = beside((least, most), limit_ms);
     if outcome == Outcome::Unknown {
-        let passes = if most.is_finite() {
-            format!("a limit of {:.0} ms would pass", most.ceil())
-        } else {
-            "no limit would pass, as one run served nothing any more".into()
-        };
+        let passes = format!("a limit of {:.0} ms would pass", most.ceil());
         said += &format!(
             "; {kept} of {all} runs kept it and {} missed it, which more runs cannot change: {passes}, or compare with the old version by `against`",
             all - kept
@@ -273,7 +279,8 @@ mod tests {
     use super::*;
 
     fn run(violated: Option<bool>, outage_ms: f64) -> Measured {
-        Measured { violated, outage_ms: Some(outage_ms), ..Measured::default() }
+        let (read_outage_ms, write_outage_ms) = (Some(0.0), Some(outage_ms));
+        Measured { violated, read_outage_ms, write_outage_ms, ..Measured::default() }
     }
 
     fn check(more: &str) -> Check {

@@ -183,7 +183,8 @@ fn runs(check: &Checked) -> Markup {
         let texts = [
             format!("{version}{}", number + 1),
             verdict.into(),
-            ms(run.outage_ms),
+            ms(run.read_outage_ms),
+            ms(run.write_outage_ms),
             ms(run.read.map(|read| read.p99_ms)),
             ms(run.write.map(|write| write.p99_ms)),
         ];
@@ -191,7 +192,10 @@ fn runs(check: &Checked) -> Markup {
     };
     let new = check.runs.iter().enumerate().map(|(number, run)| ("", number, run));
     let old = check.old.iter().enumerate().map(|(number, run)| ("old version, ", number, run));
-    table(["run", "verdict", "longest outage", "read p99", "write p99"], new.chain(old).map(row))
+    table(
+        ["run", "verdict", "read outage", "write outage", "read p99", "write p99"],
+        new.chain(old).map(row),
+    )
 }
 
 /// One test case for each check. One that says nothing counts as an error, not as a failure.

@@ -11,7 +11,7 @@ use crate::exit::usage;
 use crate::parse::typo::suggested_within;
 use crate::plan::schedule::profiles::{self, Profile};
 use crate::plan::schedule::{Aim, Lasts, Recipe};
-use crate::plan::{Plan, Timing, fault_info, impossible, left_out, only_cuts};
+use crate::plan::{Injection, Plan, Timing, fault_info, impossible, left_out, only_cuts};
 use crate::report::stdout;
 use crate::systems::SystemPlan;
 use crate::systems::rhythm::Rhythm;
@@ -131,15 +131,38 @@ impl PlanArgs {
             .unwrap_or_else(|| rhythm.map_or(usual, |rhythm| rhythm.total_ms(n_kinds, storm_ms)))
     }
 
-    /// Says why a run takes longer than usual, if nobody asked for it.
+    /// Says how long a run takes.
     pub(crate) fn say_length(&self, plan: &Plan) {
-        let total_ms = plan.timing.total_ms();
-        if self.time.is_none() && total_ms > Timing::default().total_ms() {
-            stdout::note(&format!(
-                "this run takes {} s, as the cluster file says how long the store needs to come back and to replace a leader; `--time` changes it",
-                total_ms.div_ceil(1_000)
-            ));
-        }
+        let seconds = |time_ms: u64| time_ms.div_ceil(1_000);
+        let (total_ms, longest_ms) = (plan.timing.total_ms(), plan.timing.longest_ms());
+        let is_stretched = plan.system.settings().rhythm().is_some()
+            && self.time.is_none()
+            && total_ms > Timing::default().total_ms();
+        let why = if is_stretched { " to fit `returns` and `takes_over`" } else { "" };
+        stdout::note(&format!(
+            "expected duration: {} s of load{why}; at most {} s if the store is slow",
+            seconds(total_ms),
+            seconds(longest_ms)
+        ));
+    }
+
+    /// Warns if the options leave faults that end before another node can take over.
+    pub(crate) fn say_short_faults(&self, plan: &Plan) {
+        let Some(rhythm) = plan.system.settings().rhythm() else { return };
+        let is_short = |injection: &&Injection| injection.for_ms < rhythm.takes_over_ms;
+        let (n_short, n_all) = (plan.schedule.iter().filter(is_short).count(), plan.schedule.len());
+        let remedy = match (&self.fault_for, self.time) {
+            _ if n_short == 0 => return,
+            (Some(_), _) => "use a longer `--fault-for`",
+            (None, Some(_)) => "use a longer `--time`, or leave it out",
+            // A profile may have short faults on purpose.
+            (None, None) if n_short < n_all => return,
+            (None, None) => "use a longer `--fault-for`, or other `--faults`",
+        };
+        stdout::note(&format!(
+            "warning: {n_short} of {n_all} faults are shorter than a takeover (`takes_over` is {} ms), so they may cause no failover; {remedy}",
+            rhythm.takes_over_ms
+        ));
     }
 
     /// Which faults, when and how.

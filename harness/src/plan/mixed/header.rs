@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 use squall_checker::history::mark::MODEL;
 use squall_checker::history::parts::{PARTS, Part};
+use squall_checker::judge::account::OBJECTS;
 
 use crate::codec;
 use crate::plan::{PROMISES, Plan, WorkloadPlan};
@@ -70,6 +71,7 @@ impl Plan {
             says.extend(level.map(|level| (PROMISES.to_owned(), level.into())));
             says.extend(kind.total().map(|total| ("total".to_owned(), total.into())));
         }
+        says.extend(workload.object_kind().map(|kind| (OBJECTS.to_owned(), codec::value(&kind))));
         says.extend(settings.says_of_objects(workload.name()));
         says
     }

@@ -268,6 +268,8 @@ fn draw_slots(
     let count = (timing.storm_ms / slot_ms).max(n_kinds.min(room)).max(1);
     let slot_ms = timing.storm_ms / count;
     let end_ms = timing.warm_up_ms + timing.storm_ms;
+    // Even where a slot has no room for the node's return, a fault should outlast a takeover.
+    let least_ms = rhythm.filter(|it| it.takes_over_ms > 0).map_or(0, |it| *it.lasts_ms().start());
     let rhythm = rhythm.filter(|rhythm| slot_ms >= rhythm.cycle_ms());
     let period = |place: u64| {
         if let Some(rhythm) = rhythm {
@@ -277,8 +279,12 @@ fn draw_slots(
             return (at_ms, for_ms);
         }
         let at_ms = timing.warm_up_ms + place * slot_ms + rng.random_range(0..=slot_ms * 3 / 10);
-        let for_ms = rng.random_range(slot_ms * 45 / 100..=slot_ms).min(end_ms - at_ms);
-        (at_ms, for_ms)
+        let for_ms = rng.random_range(slot_ms * 45 / 100..=slot_ms);
+        if least_ms > slot_ms {
+            return (at_ms, for_ms.min(end_ms - at_ms));
+        }
+        let at_ms = at_ms.min(timing.warm_up_ms + (place + 1) * slot_ms - least_ms);
+        (at_ms, for_ms.max(least_ms).min(end_ms - at_ms))
     };
     (0..count).map(period).collect()
 }

@@ -17,10 +17,10 @@ use squall_checker::verdict::Verdict;
 use super::axis::{Axis, Sources};
 use super::hints::pasted;
 use super::markup::{data, script};
-use super::page::{Kind, crumb, frame};
+use super::page::{Kind, crumb, frame, sentence};
 use super::summary::Summary;
 use super::words::{count, plural, seconds};
-use super::{Material, Report, known, numbers_text, spacetime, text};
+use super::{Material, Report, account, known, losses, numbers_text, spacetime, text};
 use crate::results::Page;
 use crate::systems::program::Program;
 
@@ -29,6 +29,9 @@ const SCRIPT: &str = include_str!("../assets/axis.js");
 
 /// SHA-256 of [`SCRIPT`], base64. A test compares; it also says the right one.
 const SCRIPT_HASH: &str = "KusqN2iuh96zz9jaETkJkQYCXvjAxv4xNkjAVjiqmyM=";
+
+/// Most files that the page names as damaged by a power failure.
+const LOST_FILES_MAX: usize = 5;
 
 /// The page and its twin.
 pub(crate) fn page(report: &Report, of: &Material<'_>) -> Page {
@@ -115,6 +118,21 @@ fn head(report: &Report, of: &Material<'_>, summary: &Summary<'_>) -> Markup {
         ul.lead {
             @if let Some(rule) = &summary.rule { li { "Rule: " (rule.replace('`', "")) } }
             @if let Some(meanwhile) = &summary.meanwhile { li { (meanwhile) } }
+            @if let Some(account) = summary.account {
+                li { "Observed: " (account::sentence(account)) "." }
+                @for gap in account.gaps.iter().filter(|gap| !gap.withholds_valid) {
+                    li { (sentence(&gap.message.replace('`', ""))) }
+                }
+            }
+            @for (kind, it) in summary.outages.kinds() {
+                li {
+                    "Longest outage of " (kind) ": " (it.describe_longest()) ". Available "
+                    (it.describe_share()) " of the time."
+                }
+            }
+            @for lost in losses::of_disks(&report.objects.evidence.losses, LOST_FILES_MAX) {
+                li { (sentence(&lost.replace('`', ""))) }
+            }
             @for found in known::bugs(report) {
                 li {
                     "A known bug can explain it: " (found.about) " (fixed in " (found.fixed_in)
@@ -173,7 +191,7 @@ fn facts(
         count(summary.outcomes.failed),
         count(summary.outcomes.unknown)
     );
-    let faults = text::faults(&numbers.faults);
+    let faults = text::faults(&numbers.faults, &report.objects.evidence.refusals);
     let (n_faults, faults) = faults.split_once(": ").unwrap_or((&faults, ""));
     let broken = summary.rules.iter().filter(|rule| rule.verdict == Verdict::Invalid).count();
     let hold = summary.rules.iter().filter(|rule| rule.verdict == Verdict::Valid).count();

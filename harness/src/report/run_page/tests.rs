@@ -65,12 +65,13 @@ fn a_violation_is_told_with_its_time_and_its_fault() {
 }
 
 #[test]
-fn a_run_that_proves_nothing_names_the_next_command() {
+fn a_run_that_proves_nothing_names_a_remedy() {
     let mut story = Story::good();
     story.header["requested"] = json!(["partition", "kill", "pause"]);
     let (heading, twin) = told(&story);
     assert!(heading.starts_with("∅ VACUOUS "), "{heading}");
-    assert_eq!(twin["next"][0]["command"], "squall doctor");
+    assert_eq!(twin["account"]["gaps"][0]["withholds_valid"], true);
+    assert!(twin["rules"][0]["evidence"][0].as_str().is_some_and(|it| it.starts_with("remedy: ")));
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod setting;
 
 use serde::Serialize;
 use squall_checker::history::History;
+use squall_checker::judge::account::Account;
 use squall_checker::judge::timeline::{Injection, Timeline};
 use squall_checker::judge::{Class, Judgement, examined};
 use squall_checker::linearizability::Witness;
@@ -22,6 +23,7 @@ use self::setting::Setting;
 use super::axis::Broken;
 use super::numbers::{FaultRow, LatencyRow, Outcomes};
 use super::numbers_text::target;
+use super::outages::Outages;
 use super::page::sentence;
 use super::witness::{Clash, clash};
 use super::{Material, Report, debug_build};
@@ -66,6 +68,10 @@ pub(super) struct Summary<'a> {
     /// Commands to go on with.
     pub(super) next: Vec<Next>,
     pub(super) notes: &'a [String],
+    /// What a recorded run confirmed and could not observe.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) account: Option<&'a Account>,
+    pub(super) outages: Outages,
     pub(super) outcomes: &'a Outcomes,
     pub(super) faults: &'a [FaultRow],
     pub(super) latency: &'a [LatencyRow],
@@ -138,6 +144,8 @@ impl<'a> Summary<'a> {
             rules: rules::of(history, report, timeline),
             next: next::of(report, of.named, of.folder),
             notes: &judgement.notes,
+            account: report.objects.evidence.account.as_ref(),
+            outages: report.objects.evidence.outages,
             outcomes: &report.numbers.outcomes,
             faults: &report.numbers.faults,
             latency: &report.numbers.latency,

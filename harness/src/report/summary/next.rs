@@ -7,7 +7,7 @@ use serde::Serialize;
 use squall_checker::verdict::Verdict;
 
 use crate::report::Report;
-use crate::report::hints::{is_described, lacks_operations, pasted};
+use crate::report::hints::{is_described, pasted};
 use crate::report::untried::{self, Untried};
 use crate::results::RunFolder;
 
@@ -32,13 +32,12 @@ pub(super) fn of(report: &Report, named: &str, folder: Option<&RunFolder>) -> Ve
             let command = format!("squall check {named} --budget 10m,8GiB");
             add("Give the judge more time and memory", command);
         }
-        Verdict::Vacuous if lacks_operations(report) => {
-            add("Give the clients more time", "squall run --time 30s".to_owned());
-        }
         Verdict::HarnessError if is_described(report) => {
             add("See what the nodes said", format!("tail {named}/nodes/*/log.txt"));
         }
-        Verdict::Vacuous | Verdict::HarnessError => {
+        // It names its own remedy.
+        Verdict::Vacuous => {}
+        Verdict::HarnessError => {
             add("See what this machine lacks", "squall doctor".to_owned());
         }
         Verdict::Valid | Verdict::Invalid => {}

@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
+use serde_json::json;
 use squall_checker::escape::visible;
 use squall_checker::history::logged::Logged;
+use squall_checker::history::mark::UNMOVED_DEADLINE;
+use squall_nemeses::syscalls::UNMOVED_WAIT;
 
 use super::Cluster;
 use crate::systems::cluster_file::LogRules;
@@ -82,6 +85,12 @@ impl Cluster {
 
     /// Takes a line of a node's log.
     pub(super) fn hear(&self, node: &str, line: &[u8]) {
+        if let Some(call) = line.strip_prefix(UNMOVED_WAIT.as_bytes()) {
+            let call = String::from_utf8_lossy(call);
+            return self
+                .history
+                .tell(UNMOVED_DEADLINE.into(), json!({ "node": node, "call": call }));
+        }
         let Some(Listener { rules, alarm, heard }) = self.listener.get() else { return };
         let (never, leads) = (rules.forbids(line), rules.leads(line));
         if never.is_none() && leads.is_none() {

@@ -6,6 +6,7 @@
 mod listener;
 mod listens;
 mod log;
+mod power;
 mod process;
 mod ready;
 mod record;
@@ -48,6 +49,8 @@ pub struct Cluster {
     disks: Option<Disks>,
     /// Why the harness cannot go on, once a process of its own has failed.
     failure: watch::Sender<Option<String>>,
+    /// Whether a node has exited although no fault explains it.
+    has_crashed: watch::Sender<bool>,
     /// How often any node was started.
     n_starts: AtomicU64,
     /// The nodes' clocks, if they can be moved.
@@ -116,6 +119,7 @@ impl Cluster {
             places,
             disks,
             failure: watch::Sender::new(None),
+            has_crashed: watch::Sender::new(false),
             n_starts: AtomicU64::new(0),
             clocks,
             history,

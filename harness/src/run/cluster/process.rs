@@ -218,6 +218,27 @@ impl Cluster {
             expected,
             status,
         });
+        if !expected {
+            self.has_crashed.send_replace(true);
+        }
+    }
+
+    /// Waits for `work`, but only for `grace` once a node has crashed. The run has failed then, and the
+    /// other nodes may wait for the dead one for ever.
+    pub(crate) async fn unless_crashed<T>(
+        &self,
+        grace: Duration,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let give_up = async {
+            let _ = self.has_crashed.subscribe().wait_for(|has_crashed| *has_crashed).await;
+            tokio::time::sleep(grace).await;
+        };
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = give_up => None,
+        }
     }
 }
 

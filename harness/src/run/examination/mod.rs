@@ -6,6 +6,7 @@
 //! clients follow redirects, and some stores keep nothing.
 
 mod relay;
+mod restarts;
 mod steps;
 mod times;
 mod told;
@@ -36,12 +37,19 @@ pub(crate) enum Result {
     Note(String),
     /// Not to be found out here, and why.
     NotExamined(String),
+    /// Not observed, and why; a correct store may never show it.
+    NotObserved(String),
 }
 
 impl Found {
     /// Whether it was not found out.
     pub(crate) fn is_open(&self) -> bool {
         matches!(self.result, Result::NotExamined(_))
+    }
+
+    /// Whether it was not observed, which may be as the store is meant to be.
+    pub(crate) fn is_unobserved(&self) -> bool {
+        matches!(self.result, Result::NotObserved(_))
     }
 
     pub(crate) fn is_wrong(&self) -> bool {
@@ -56,6 +64,7 @@ impl fmt::Display for Found {
             Result::Wrong(said) => ("WRONG", Some(said)),
             Result::Note(said) => ("note", Some(said)),
             Result::NotExamined(said) => ("not examined", Some(said)),
+            Result::NotObserved(said) => ("not observed", Some(said)),
         };
         write!(f, "{mark:<13}{}", self.tried)?;
         said.map_or(Ok(()), |said| write!(f, "\n             {said}"))

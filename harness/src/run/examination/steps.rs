@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use squall_checker::sorting::LightSort as _;
+use squall_nemeses::Capability;
 use squall_nemeses::patience::Patience;
 use squall_workloads::{Operation, Outcome, Request, Seen, Stamp, StoreClient};
 
 use super::relay::{ADDRESS, Answer, Relay};
 use super::times::Times;
 use super::{Found, Result};
+use crate::plan::Plan;
 use crate::run::cluster::Cluster;
 use crate::systems::Member;
 use crate::systems::cluster_file::CUT_SHORT;
-use crate::systems::rhythm::Rhythm;
 
 /// How long an operation may take, as a client is told.
 const LIMIT: Duration = Duration::from_secs(1);
@@ -23,16 +24,10 @@ const LIMIT: Duration = Duration::from_secs(1);
 const READY: Duration = Duration::from_secs(10);
 
 /// How long what is in a store may take to be seen, and a hidden retry to come.
-const SETTLES: Duration = Duration::from_secs(3);
+pub(super) const SETTLES: Duration = Duration::from_secs(3);
 
 /// Between two looks.
-const PAUSE: Duration = Duration::from_millis(50);
-
-/// How long all nodes may take to serve again after they were killed.
-const RESTART: Duration = Duration::from_secs(45);
-
-/// How long a cluster may take to find another leader.
-const FAILOVER: Duration = Duration::from_secs(30);
+pub(super) const PAUSE: Duration = Duration::from_millis(50);
 
 /// A client whose own share of an operation is longer hides what a store does meanwhile.
 const OWN_SHARE_MAX: Duration = Duration::from_millis(10);
@@ -45,8 +40,12 @@ const TIMED: u64 = 15;
 const DELAYED: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(39)..=Duration::from_millis(48);
 
-/// Examines the client of a cluster that serves.
-pub(crate) async fn examine(cluster: &Arc<Cluster>, port: u16, said: Option<Rhythm>) -> Vec<Found> {
+/// Examines the client of a cluster that serves. A restart and a failover may each take as long as the
+/// recovery bound of the plan.
+pub(crate) async fn examine(cluster: &Arc<Cluster>, plan: &Plan) -> Vec<Found> {
+    let (port, said) = (plan.system.port(), plan.system.settings().rhythm());
+    let wait = Duration::from_millis(plan.timing.recovery_bound_ms);
+    let has_leaders = plan.system.capabilities().contains(&Capability::Leader);
     let member = serving(cluster).await;
     let address = SocketAddr::from((member.address, port));
     let relay = match Relay::open(address).await {
@@ -54,15 +53,16 @@ pub(crate) async fn examine(cluster: &Arc<Cluster>, port: u16, said: Option<Rhyt
         Err(error) => return vec![found("a relay", Result::NotExamined(error.to_string()))],
     };
     let through = Member { id: ADDRESS.to_string(), address: ADDRESS };
-    let bench = Bench { cluster, member, through, relay, times: Times::default() };
+    let bench =
+        Bench { cluster, member, through, relay, times: Times::default(), wait, has_leaders };
     let mut found = vec![
         found("values come back as they were written", bench.values().await),
-        found("the store's errors are understood", bench.told().await),
+        found("a healthy store answers writes without unexplained errors", bench.told().await),
     ];
     let reaches = bench.reaches().await;
     let can_watch = reaches == Result::Fine;
     found.push(super::Found {
-        tried: "requests go to the node that is named".into(),
+        tried: "the first attempt goes to the node that is named".into(),
         result: reaches,
     });
     if can_watch {
@@ -92,7 +92,9 @@ pub(crate) async fn examine(cluster: &Arc<Cluster>, port: u16, said: Option<Rhyt
         tried: "what was acknowledged is there after all nodes were killed".into(),
         result: bench.killed().await,
     });
-    if let Some(result) = bench.successor().await {
+    let successor = bench.successor(said.is_some_and(|said| said.takes_over_ms > 0)).await;
+    let needs_takeover = successor.is_some();
+    if let Some(result) = successor {
         found.push(super::Found {
             tried: "another node leads after the leader was killed".into(),
             result,
@@ -100,7 +102,7 @@ pub(crate) async fn examine(cluster: &Arc<Cluster>, port: u16, said: Option<Rhyt
     }
     found.push(super::Found {
         tried: "faults last as long as the store needs".into(),
-        result: bench.times.compared(said),
+        result: bench.times.compared(said, needs_takeover),
     });
     found
 }
@@ -109,24 +111,30 @@ fn found(tried: &str, result: Result) -> Found {
     Found { tried: tried.into(), result }
 }
 
-/// The node that leads, or the first.
+/// The node that leads, or the first, of those that serve clients.
 async fn serving(cluster: &Cluster) -> Member {
-    for member in cluster.members() {
-        if matches!(cluster.system().is_leader(member).await, Ok(Some(true))) {
+    let system = cluster.system();
+    let mut serving = cluster.members().iter().filter(|member| system.serves_clients(member));
+    for member in serving.clone() {
+        if matches!(system.is_leader(member).await, Ok(Some(true))) {
             return member.clone();
         }
     }
-    cluster.members()[0].clone()
+    serving.next().unwrap_or(&cluster.members()[0]).clone()
 }
 
 /// A cluster with a relay before one of its nodes.
 pub(super) struct Bench<'a> {
-    cluster: &'a Arc<Cluster>,
+    pub(super) cluster: &'a Arc<Cluster>,
     pub(super) member: Member,
     /// The same node as clients see it who go through the relay.
     through: Member,
     relay: Relay,
-    times: Times,
+    pub(super) times: Times,
+    /// How long a restart or a failover may take.
+    pub(super) wait: Duration,
+    /// Whether the cluster file has `leader`.
+    pub(super) has_leaders: bool,
 }
 
 impl Bench<'_> {
@@ -175,7 +183,10 @@ impl Bench<'_> {
             if let Outcome::Failed(note) | Outcome::Unknown(note) =
                 self.write(&mut *client, &key, value).await
             {
-                return Result::Note(format!("a healthy cluster does not take a write: {note}"));
+                return Result::NotExamined(format!(
+                    "a healthy cluster does not take a write at {}: {note}; if only one node does, name it with `leader`",
+                    self.member.id
+                ));
             }
             if let Err(seen) = self.sees(&self.member, &key, value).await {
                 return Result::Wrong(format!(
@@ -304,8 +315,12 @@ impl Bench<'_> {
                 return Result::NotExamined("the client cannot ask".into());
             }
             let began = Instant::now();
-            client.perform(&operation, LIMIT).await;
-            times.push(began.elapsed());
+            if let (Outcome::Ok(_), _) = client.perform(&operation, LIMIT).await {
+                times.push(began.elapsed());
+            }
+        }
+        if times.is_empty() {
+            return Result::NotExamined("no read succeeded".into());
         }
         match are_delayed(&times) {
             false => Result::Fine,
@@ -322,7 +337,7 @@ impl Bench<'_> {
         if !matches!(self.write(&mut *client, key, 3).await, Outcome::Ok(_)) {
             return Result::NotExamined("the write was not acknowledged".into());
         }
-        let mut redirecting = Vec::new();
+        let (mut redirecting, mut silent) = (Vec::new(), Vec::new());
         for member in self.cluster.members() {
             let mut reader = self.client(member, "reader");
             match self.ask(&mut *reader, &Operation::read(key)).await {
@@ -331,7 +346,11 @@ impl Bench<'_> {
                     redirecting.push(&*member.id);
                     continue;
                 }
-                _ => continue, // It refuses, as a replica may.
+                // It refuses, as a replica may.
+                _ => {
+                    silent.push(&*member.id);
+                    continue;
+                }
             }
             if let Err(seen) = self.sees(member, key, 3).await {
                 return Result::Note(format!(
@@ -347,97 +366,11 @@ impl Bench<'_> {
                 redirecting.join(" and ")
             ));
         }
+        silent.extend(redirecting);
+        if !silent.is_empty() {
+            return Result::NotObserved(format!("no read was answered by {}", silent.join(", ")));
+        }
         Result::Fine
-    }
-
-    /// Kills the leader, if the store tells who that is. A cluster that was called ready before its
-    /// nodes knew each other never finds another one.
-    async fn successor(&self) -> Option<Result> {
-        let system = self.cluster.system();
-        let leader = serving(self.cluster).await;
-        let leads = system.is_leader(&leader).await;
-        if self.cluster.members().len() < 3 || !matches!(leads, Ok(Some(true))) {
-            return None;
-        }
-        self.cluster.expect_exit(&leader.id);
-        let init_pid = self.cluster.target(&leader.id).init_pid?;
-        let killed =
-            squall_nemeses::process::signal(init_pid, squall_nemeses::process::Signal::Kill);
-        let (limit, began) = (Patience::of_all(FAILOVER), Instant::now());
-        let mut result = killed.err().map(|error| Result::NotExamined(error.to_string()));
-        while result.is_none() {
-            for member in self.cluster.members().iter().filter(|member| **member != leader) {
-                if matches!(system.is_leader(member).await, Ok(Some(true))) {
-                    result = Some(Result::Fine);
-                    self.takes_over(member, began).await;
-                    break;
-                }
-            }
-            if result.is_none() && limit.is_over() {
-                result = Some(Result::Note(format!(
-                    "{} was killed, and within {} s nobody else led: if the store fails over, `ready` says yes too early",
-                    leader.id,
-                    FAILOVER.as_secs()
-                )));
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
-        result
-    }
-
-    /// Takes the time until the successor takes writes.
-    async fn takes_over(&self, successor: &Member, began: Instant) {
-        let limit = Patience::of_all(FAILOVER);
-        let write = Operation::write("squall-successor", 4);
-        while !limit.is_over() {
-            let mut client = self.client(successor, "successor");
-            if matches!(self.ask(&mut *client, &write).await, Outcome::Ok(_)) {
-                let _ = self.times.takes_over.set(began.elapsed()); // A run kills one leader.
-                return;
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
-    }
-
-    async fn killed(&self) -> Result {
-        let key = "squall-durable";
-        let mut client = self.client(&self.member, "durable");
-        if !matches!(self.write(&mut *client, key, 9).await, Outcome::Ok(_)) {
-            return Result::NotExamined("the write was not acknowledged".into());
-        }
-        drop(client);
-        self.cluster.stop_all().await;
-        let began = Instant::now();
-        for member in self.cluster.members() {
-            if let Err(error) = self.cluster.start(&member.id).await {
-                return Result::Note(format!("{} does not start again: {error:#}", member.id));
-            }
-        }
-        let (limit, settles) = (Patience::of_all(RESTART), Patience::of_all(SETTLES * 3));
-        let mut said = String::new();
-        while !limit.is_over() {
-            for member in self.cluster.members() {
-                let mut client = self.client(member, "after");
-                match self.ask(&mut *client, &Operation::read(key)).await {
-                    Outcome::Ok(Seen::Number(9)) => {
-                        let _ = self.times.returns.set(began.elapsed()); // Once in a run.
-                        return Result::Fine;
-                    }
-                    Outcome::Ok(seen) => said = format!("{} answers {seen:?}", member.id),
-                    Outcome::Failed(note) | Outcome::Unknown(note) if said.is_empty() => {
-                        said = note.to_string();
-                    }
-                    _ => {}
-                }
-            }
-            if said.contains("answers") && settles.is_over() {
-                break;
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
-        Result::Note(format!(
-            "9 was acknowledged, and {said}: does the store write to its own folder, where `run` begins?"
-        ))
     }
 }
 

@@ -19,8 +19,9 @@ pub(super) struct Times {
 }
 
 impl Times {
-    /// The fields to write, if the file does not have them, or has others.
-    pub(super) fn compared(&self, said: Option<Rhythm>) -> Result {
+    /// The fields to write, if the file does not have them, or has others. `needs_takeover` says that
+    /// the store has a leader to replace.
+    pub(super) fn compared(&self, said: Option<Rhythm>, needs_takeover: bool) -> Result {
         let fields = [
             ("returns", &self.returns, said.map(|said| said.returns_ms)),
             ("takes_over", &self.takes_over, said.map(|said| said.takes_over_ms)),
@@ -36,7 +37,13 @@ impl Times {
             return Result::NotExamined("the store did not serve again".into());
         }
         if missing.is_empty() {
-            return Result::Fine;
+            return match (self.returns.get(), self.takes_over.get()) {
+                (None, _) => Result::NotObserved("no restart was measured".into()),
+                (_, None) if needs_takeover => {
+                    Result::NotObserved("no takeover was measured".into())
+                }
+                _ => Result::Fine,
+            };
         }
         Result::Note(format!(
             "add what was measured to the file, before any `[table]`, so that faults last long enough:\n               {}",
@@ -58,17 +65,19 @@ mod tests {
     #[test]
     fn the_file_is_told_what_it_does_not_say() {
         let times = Times::default();
-        assert!(matches!(times.compared(None), Result::NotExamined(_)));
+        assert!(matches!(times.compared(None, false), Result::NotExamined(_)));
         times.returns.set(Duration::from_millis(1_500)).expect("it is new");
         times.takes_over.set(Duration::from_millis(4_700)).expect("it is new");
-        let Result::Note(said) = times.compared(None) else { panic!("it is to be told") };
+        let Result::Note(said) = times.compared(None, false) else { panic!("it is to be told") };
         assert!(
             said.contains("returns = \"2s\"") && said.contains("takes_over = \"6s\""),
             "{said}"
         );
         let rhythm = |returns_ms, takes_over_ms| Some(Rhythm { returns_ms, takes_over_ms });
-        assert_eq!(times.compared(rhythm(2_000, 6_000)), Result::Fine);
-        let Result::Note(said) = times.compared(rhythm(2_000, 1_000)) else { panic!("too short") };
+        assert_eq!(times.compared(rhythm(2_000, 6_000), false), Result::Fine);
+        let Result::Note(said) = times.compared(rhythm(2_000, 1_000), false) else {
+            panic!("too short")
+        };
         assert!(!said.contains("returns") && said.contains("takes_over = \"6s\""), "{said}");
         assert_eq!(in_file(300), "500ms");
     }

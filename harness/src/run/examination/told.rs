@@ -55,17 +55,23 @@ impl Bench<'_> {
     /// Whether the store answers writes by errors that nobody has explained.
     pub(super) async fn told(&self) -> Result {
         let mut client = self.client(&self.member, "told");
-        let (began, mut told) = (Instant::now(), BTreeMap::new());
+        let (began, mut told, mut is_any_done) = (Instant::now(), BTreeMap::new(), false);
         for number in 0..WRITES {
             if began.elapsed() > BOUND {
                 break;
             }
             let write = Operation::write(format!("squall-told-{}", number % 5), number);
-            if let Outcome::Unknown(note) = self.ask(&mut *client, &write).await {
-                told.entry(note.message.clone()).or_insert(note);
+            match self.ask(&mut *client, &write).await {
+                Outcome::Ok(_) => is_any_done = true,
+                Outcome::Unknown(note) => drop(told.entry(note.message.clone()).or_insert(note)),
+                Outcome::Failed(_) => {}
             }
         }
-        told.into_values().find_map(|note| explained(&note)).map_or(Result::Fine, Result::Note)
+        match told.into_values().find_map(|note| explained(&note)) {
+            Some(explanation) => Result::Note(explanation),
+            None if is_any_done => Result::Fine,
+            None => Result::NotExamined("no write was acknowledged".into()),
+        }
     }
 }
 

@@ -1,11 +1,12 @@
 //! What clients are doing, as far as faults care: the keys in use and the operations done.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use squall_checker::sorting;
 use squall_workloads::Outcome;
+use tokio::time::Instant;
 
 /// What clients are at: the keys they work on, which is what "a key in use" means to a fault, and
 /// how much they have done.
@@ -13,6 +14,10 @@ pub(crate) struct Activity {
     keys: Vec<Mutex<Option<Arc<str>>>>,
     completed: AtomicU64,
     succeeded: AtomicU64,
+    /// Whether any client has attempted a write.
+    has_writes: AtomicBool,
+    /// The latest start of a write that the store acknowledged.
+    acknowledged_write: Mutex<Option<Instant>>,
 }
 
 impl Activity {
@@ -22,6 +27,8 @@ impl Activity {
             keys: (0..clients).map(|_| Mutex::default()).collect(),
             completed: AtomicU64::new(0),
             succeeded: AtomicU64::new(0),
+            has_writes: AtomicBool::new(false),
+            acknowledged_write: Mutex::default(),
         })
     }
 
@@ -46,6 +53,21 @@ impl Activity {
     pub(crate) fn complete(&self, outcome: &Outcome) {
         self.succeeded.fetch_add(u64::from(matches!(outcome, Outcome::Ok(_))), Ordering::Relaxed);
         self.completed.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Says that an attempt at a write came to an end. The write was first attempted at `began`.
+    pub(crate) fn complete_write(&self, began: Instant, outcome: &Outcome) {
+        self.has_writes.store(true, Ordering::Relaxed);
+        if matches!(outcome, Outcome::Ok(_)) {
+            let mut latest = self.acknowledged_write.lock().expect("no holder of this lock panics");
+            *latest = (*latest).max(Some(began));
+        }
+    }
+
+    /// Whether clients write, and no write that began after `since` was acknowledged yet.
+    pub(crate) fn lacks_write_since(&self, since: Instant) -> bool {
+        let latest = *self.acknowledged_write.lock().expect("no holder of this lock panics");
+        self.has_writes.load(Ordering::Relaxed) && latest.is_none_or(|began| began < since)
     }
 
     /// The key at place `pick`, modulo their number, in alphabetical order.

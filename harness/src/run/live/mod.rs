@@ -22,8 +22,10 @@ use self::faults::Faults;
 use self::open::{Claim, Holder, Ledger};
 use super::client_thread::ClientThread;
 use super::crew::Crew;
+use super::enough::{self, Recovery};
 use super::faults::activity::Activity;
 use super::header::header;
+use super::leader_watch::LeaderWatch;
 use super::lifeline::{Stop, StopSwitch};
 use super::record::{Recorder, RunClock};
 use super::stall::StallMeter;
@@ -190,23 +192,29 @@ impl Live {
         let timing = self.crew.plan.timing;
         let activity = Activity::new(self.crew.plan.workload.clients());
         let nodes: Arc<[Member]> = self.members.clone().into();
+        let Crew { plan, history, .. } = &self.crew;
+        let leaders = LeaderWatch::start(plan, &self.system, &nodes, |_| true, history);
         let load = self.crew.start_load((&self.system, &nodes), nodes.len(), &activity);
         let (began, faults) = (load.began, Arc::clone(&self.faults));
         let progress = self.crew.show_progress(began, &activity, move || faults.in_force());
         let storm = async {
             let warm = began + Duration::from_millis(timing.warm_up_ms);
             self.crew.unless_stopped(tokio::time::sleep_until(warm)).await?;
+            self.crew.unless_stopped(enough::warm_up(plan, &activity)).await?;
+            // The whole schedule comes later by as much as the warm-up grew.
+            let began = began + warm.elapsed();
             self.crew.enter_phase("storm");
             // Whatever stops the run, each fault is ended first.
             self.faults.play(&self.crew.plan.schedule, began).await.map_err(failed)?;
             let end = began + Duration::from_millis(timing.warm_up_ms + timing.storm_ms);
-            self.crew.unless_stopped(tokio::time::sleep_until(end)).await
+            self.crew.unless_stopped(tokio::time::sleep_until(end)).await.map(|()| began)
         };
         let recovered = match storm.await {
-            Ok(()) => self.recover(began).await,
-            stopped => stopped,
+            Ok(began) => self.recover(began, &activity).await,
+            Err(stop) => Err(stop),
         };
         load.stop();
+        drop(leaders);
         let written = self.crew.end_load(load).await;
         let finished = match recovered {
             Ok(()) => {
@@ -258,13 +266,15 @@ impl Live {
     }
 
     /// Load goes on; every node is asked until it is ready.
-    async fn recover(&self, began: Instant) -> Result<(), Stop> {
+    async fn recover(&self, began: Instant, activity: &Activity) -> Result<(), Stop> {
         self.crew.enter_phase("recovery");
+        let recovery = Recovery::begin(activity);
         let timing = self.crew.plan.timing;
         // Not becoming ready is a finding, which the judge weighs.
         let bound = Duration::from_millis(timing.recovery_bound_ms);
         let _ = self.crew.unless_stopped(self.reach_all("recovery", bound)).await?;
         let end = began + Duration::from_millis(timing.total_ms());
-        self.crew.unless_stopped(tokio::time::sleep_until(end)).await
+        self.crew.unless_stopped(tokio::time::sleep_until(end)).await?;
+        self.crew.unless_stopped(recovery.wait_for_evidence(&self.crew.plan, activity)).await
     }
 }

@@ -20,9 +20,6 @@ use crate::systems::{ASK_TIMEOUT, Member, NodeStatus};
 /// without.
 const OPENS_WITHIN: Duration = Duration::from_secs(4);
 
-/// How long the first port may take to open after `setup`.
-const AFTER_SETUP: Duration = Duration::from_secs(30);
-
 /// Between two looks at a port.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -131,19 +128,27 @@ impl Described {
         }
     }
 
-    /// Waits until any node serves clients.
+    /// Waits until any node serves clients. After a `setup`, the others get a moment to open their ports
+    /// too, because clients are sent only to open ones.
     ///
     /// # Errors
-    /// If none does in time.
-    pub(super) async fn wait_for_a_door(&self, members: &[Member]) -> Result<()> {
-        let limit = Patience::of_all(AFTER_SETUP);
+    /// If no port opens in time.
+    pub(super) async fn wait_for_a_door(&self, members: &[Member], bound: Duration) -> Result<()> {
+        let limit = Patience::of_all(bound);
+        let grace =
+            if self.settings.cluster.setup.is_some() { OPENS_WITHIN } else { Duration::ZERO };
+        let mut first_opened: Option<Instant> = None;
         loop {
+            let mut n_open = 0;
             for member in members {
-                if self.knock(member).await.is_ok() {
-                    return Ok(());
-                }
+                n_open += usize::from(self.knock(member).await.is_ok());
             }
-            if limit.is_over() {
+            let has_waited =
+                n_open > 0 && first_opened.get_or_insert_with(Instant::now).elapsed() >= grace;
+            if n_open == members.len() || has_waited {
+                return Ok(());
+            }
+            if n_open == 0 && limit.is_over() {
                 let port = self.settings.cluster.port;
                 bail!("all nodes are ready, and none of them opens port {port} to clients");
             }

@@ -78,7 +78,7 @@ const JOIN_BOUND: Duration = Duration::from_secs(12);
 /// How long the trials of all workloads but the first may take, side by side.
 const TRIALS_BOUND: Duration = Duration::from_secs(2);
 
-/// How long `setup` may take.
+/// How long `setup` may take, and then the first port to open, in a store that is not slow.
 const SETUP_BOUND: Duration = Duration::from_secs(30);
 
 /// A cluster of such a database.
@@ -270,7 +270,7 @@ impl System for Described {
     }
 
     fn join_bound(&self) -> Duration {
-        JOIN_BOUND
+        self.settings.limit(JOIN_BOUND)
     }
 
     fn standing<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<Option<Standing>>> {
@@ -298,6 +298,10 @@ impl System for Described {
         }
     }
 
+    fn serves_clients(&self, member: &Member) -> bool {
+        !self.doors.is_closed(&member.id)
+    }
+
     fn first_files(&self) -> Option<PathBuf> {
         self.source.as_ref().map(container::Source::files)
     }
@@ -323,14 +327,15 @@ impl System for Described {
     fn begin<'a>(&'a self, members: &'a [Member], work: &'a ClientWork) -> Ask<'a, Result<()>> {
         Box::pin(async move {
             let Some(first) = members.first() else { return Ok(()) };
+            let bound = self.settings.limit(SETUP_BOUND);
             if let Some(setup) = &self.settings.cluster.setup {
                 let variables = self.variables(first, members);
                 let place = (&*self.path, &*self.settings.files);
-                let done = asker::run(setup, &variables, place, SETUP_BOUND).await;
+                let done = asker::run(setup, &variables, place, bound).await;
                 done.map_err(|error| anyhow!("`setup`: {error}"))?;
             }
             self.watch_leaders(members);
-            self.wait_for_a_door(members).await?;
+            self.wait_for_a_door(members, bound).await?;
             // Nobody has asked for a client yet.
             let _ = self.client_log.set(work.log.clone());
             let _ = self.transactions.set(work.transactions);

@@ -97,6 +97,8 @@ pub(crate) struct OwnFaults {
     pub(super) variables: BTreeMap<String, Variables>,
     pub(super) path: String,
     pub(super) files: PathBuf,
+    /// How much longer than usual a slow store may take for each step.
+    pub(super) allowance: Duration,
 }
 
 /// What is asked of a fault.
@@ -129,13 +131,13 @@ impl OwnFaults {
         let variables = self.variables.get(node).ok_or_else(|| format!("unknown node {node}"))?;
         let places = (&*self.path, &*self.files);
         if let Some(line) = line {
-            let ran = asker::act(line, variables, places, COMMAND_BOUND).await;
+            let ran = asker::act(line, variables, places, COMMAND_BOUND + self.allowance).await;
             ran.map_err(|why| format!("`{field}` of `fault.{name}`: {why}"))?;
         }
         let Some(check) = &fault.check else { return Ok(format!("`{field}` ended with 0")) };
         let (wanted, bound) = match step {
             Step::Begin => (false, SHOWS_WITHIN),
-            Step::End => (true, OVER_WITHIN),
+            Step::End => (true, OVER_WITHIN + self.allowance),
         };
         let began = Instant::now();
         loop {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use schemars::JsonSchema;
@@ -290,6 +291,11 @@ impl SystemSettings for Settings {
 }
 
 impl Settings {
+    /// The limit of a step for this store: `base`, and more if the file says that the store is slow.
+    pub(crate) fn limit(&self, base: Duration) -> Duration {
+        base + Duration::from_millis(self.rhythm().map_or(0, Rhythm::allowance_ms))
+    }
+
     /// What runs the commands of the faults that the file defines, for these members.
     ///
     /// # Errors
@@ -305,7 +311,8 @@ impl Settings {
         let variables = members.iter().map(|member| (member.id.clone(), of(member)));
         let variables = variables.chain([(String::new(), of_none)]).collect();
         let (faults, files) = (self.cluster.fault.clone(), self.files.clone());
-        Ok(OwnFaults { faults, variables, path: described.path, files })
+        let allowance = self.limit(Duration::ZERO);
+        Ok(OwnFaults { faults, variables, path: described.path, files, allowance })
     }
 
     /// What shows the changes of the store, by the client program.

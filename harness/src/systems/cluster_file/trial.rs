@@ -77,7 +77,7 @@ async fn does_instead(system: &Described, members: &[Member]) -> Option<Transact
 
 /// Each function that clients are going to use is done once.
 async fn of_operations(
-    system: &dyn System,
+    system: &Described,
     members: &[Member],
     (work, key): (&ClientWork, &str),
     rounds: usize,
@@ -113,7 +113,7 @@ async fn of_operations(
 
 /// One transaction of the workload's own kind changes something, and the next one reads it.
 async fn of_transactions(
-    system: &dyn System,
+    system: &Described,
     members: &[Member],
     (kind, key): (TransactionKind, &str),
     rounds: usize,
@@ -173,7 +173,7 @@ fn change_and_read(kind: TransactionKind, name: &str) -> (Transaction, Transacti
 /// Asks one node after the other until one has served the task, and a read has seen what it is to
 /// see: replicas may lag for a moment.
 async fn expect(
-    asked: (&dyn System, usize),
+    asked: (&Described, usize),
     members: &[Member],
     request: impl Into<Request>,
     seen: Option<Seen>,
@@ -183,7 +183,7 @@ async fn expect(
 
 /// The same for a read that may see any of several things.
 async fn expect_any(
-    asked: (&dyn System, usize),
+    asked: (&Described, usize),
     members: &[Member],
     request: impl Into<Request>,
     seen: &[Seen],
@@ -193,19 +193,19 @@ async fn expect_any(
 
 /// Has one client make these requests in a row, and says how often they may have happened: an attempt
 /// whose outcome is unknown is made again.
-async fn change(asked: (&dyn System, usize), members: &[Member], all: &[Request]) -> Result<usize> {
+async fn change(asked: (&Described, usize), members: &[Member], all: &[Request]) -> Result<usize> {
     ask(asked, members, all, &[]).await
 }
 
 /// Asks until the last request has seen one of `seen`, if there are any; counts as [`change`] does.
 async fn ask(
-    (system, rounds): (&dyn System, usize),
+    (system, rounds): (&Described, usize),
     members: &[Member],
     requests: &[Request],
     seen: &[Seen],
 ) -> Result<usize> {
     let mut times = 1;
-    let limit = Patience::of_all(BOUND);
+    let limit = Patience::of_all(system.settings.limit(BOUND));
     let mut said = String::new();
     // A change is tried at one node after the other, and its value stays the same.
     for member in members.iter().cycle().take(members.len().saturating_mul(rounds)) {

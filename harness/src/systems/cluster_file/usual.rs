@@ -17,6 +17,9 @@ pub struct Usual {
     /// As `--faults`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub faults: Option<String>,
+    /// As `--flush-after-setup`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub flush_after_setup: bool,
 }
 
 impl Usual {

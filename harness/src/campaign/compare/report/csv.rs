@@ -16,7 +16,7 @@ fn median(cell: &Cell, figure: impl Fn(&Measured) -> Option<f64>) -> String {
     real(cell.span(figure).map(|span| span.median))
 }
 
-const COLUMNS: [Column; 44] = [
+const COLUMNS: [Column; 48] = [
     ("setting", |cell| quoted(&cell.setting)),
     ("faults", |cell| quoted(&cell.faults)),
     ("runs", |cell| cell.violations().1.to_string()),
@@ -65,6 +65,10 @@ const COLUMNS: [Column; 44] = [
     ("messages_per_operation", |cell| median(cell, |run| run.messages_per_operation)),
     ("fsyncs_per_operation", |cell| median(cell, |run| run.fsyncs_per_operation)),
     ("example", |cell| quoted(cell.example.as_deref().unwrap_or_default())),
+    ("read_outage_ms", |cell| median(cell, |run| run.read_outage_ms)),
+    ("write_outage_ms", |cell| median(cell, |run| run.write_outage_ms)),
+    ("read_availability", |cell| median(cell, |run| run.read_availability)),
+    ("write_availability", |cell| median(cell, |run| run.write_availability)),
 ];
 
 fn worst(cell: &Cell, figure: fn(&Measured) -> f64) -> String {

@@ -91,9 +91,14 @@ pub(crate) fn text(report: &Report<'_>) -> String {
         text.push_str("  k: reads see one of the last k values; Δ: by how many ms too late\n");
         text.push_str("  own, back: reads that missed their client's write, or went back\n");
     }
+    text.push_str("\nOutages\n");
+    add(&mut text, cells, &OUTAGES, &|_, _| false);
+    text.push_str(
+        "  outage: the longest time without an answer, in ms; available: share of time\n",
+    );
     text.push_str("\nFaults and costs\n");
     add(&mut text, cells, &COSTS, &|_, _| false);
-    text.push_str("  outage, healed: ms from a fault, or its heal, to the next success\n");
+    text.push_str("  first ok, healed: ms from a fault, or its heal, to the next success\n");
     text.push_str("  equal: ms from the last heal until all replicas were equal\n");
     report.played.scaling.iter().for_each(|scaling| add_scaling(&mut text, scaling));
     add_marks(&mut text, report);
@@ -145,8 +150,15 @@ const WRONG: [Column; 7] = [
     }),
 ];
 
+const OUTAGES: [Column; 4] = [
+    ("read outage", |cell| ms(cell.span(|run| run.read_outage_ms))),
+    ("available", |cell| percent(figure(cell, |run| run.read_availability), 1)),
+    ("write outage", |cell| ms(cell.span(|run| run.write_outage_ms))),
+    ("available", |cell| percent(figure(cell, |run| run.write_availability), 1)),
+];
+
 const COSTS: [Column; 6] = [
-    ("outage", |cell| ms(cell.span(|run| run.outage_ms))),
+    ("first ok", |cell| ms(cell.span(|run| run.outage_ms))),
     ("healed", |cell| ms(cell.span(|run| run.after_heal_ms))),
     ("equal", |cell| ms(cell.span(|run| run.converged_ms))),
     ("crashed", |cell| cell.runs.iter().map(|run| run.crashed).max().unwrap_or(0).to_string()),

@@ -5,7 +5,7 @@ use std::path::Path;
 use maud::{Markup, html};
 use squall_checker::sorting::LightSort as _;
 
-use super::{MAIN, Report, law, moved_sentence, percent, sentence, values};
+use super::{MAIN, OUTAGES, Report, law, moved_sentence, percent, sentence, values};
 use super::{heat, pictures};
 use crate::campaign::compare::{Beside, Cell, Relation, after_write, some_of};
 use crate::report::Card;
@@ -90,6 +90,19 @@ fn name(cell: &Cell) -> [Markup; 2] {
     cells([shown(&cell.setting), shown(&cell.faults)])
 }
 
+fn outages(report: &Report<'_>) -> Markup {
+    let [a, b, c, d] = OUTAGES.map(|(title, _)| title);
+    let row = |cell: &Cell| {
+        let [setting, faults] = name(cell);
+        let [a, b, c, d] = OUTAGES.map(|(_, value)| html! { (value(cell)) });
+        ([setting, faults, a, b, c, d], false)
+    };
+    html! {
+        (table(["setting", "faults", a, b, c, d], report.played.cells.iter().map(row)))
+        p.note { "outage: the longest time without an answer, in ms. available: share of the time without one." }
+    }
+}
+
 fn measured(report: &Report<'_>) -> Markup {
     let titles = ["setting", "faults"].into_iter().chain(MAIN.iter().map(|(title, _)| *title));
     let titles: [&str; 10] = std::array::from_fn(|place| titles.clone().nth(place).unwrap_or(""));
@@ -108,6 +121,7 @@ fn measured(report: &Report<'_>) -> Markup {
             "broken: runs that were not linearizable. theory: whether it must hold. ✓ marks what is recommended. stale: reads that surely missed a newer write. "
             "Times are in ms: half of the operations took no longer, and 99 of 100; medians of all runs. served: operations that succeeded, of those due."
         }
+        (outages(report))
         @for cell in &report.played.cells {
             @if let Some(proof) = cell.witness() {
                 p.links {

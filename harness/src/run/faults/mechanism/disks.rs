@@ -130,6 +130,7 @@ impl Disks {
             proofs.extend(
                 report.await.with_context(|| format!("cut the power of {node}"))?.map(Proof::from),
             );
+            self.cluster.finish_power_failure(&node)?;
         }
         Ok(proofs)
     }

@@ -214,6 +214,8 @@ impl Membership {
         if let Some(members) = members {
             kill(&self.cluster, node, true).await?;
             self.cluster.record(node, |node| node.begin_life(members));
+            // It is a new machine.
+            crate::sandbox::scratch::empty(node)?;
         }
         if !self.cluster.is_running(node) {
             self.cluster.start(node).await?;

@@ -1,0 +1,153 @@
+//! The faults: a run says something about a fault only if the fault took effect.
+//!
+//! Other tools report runs whose faults did nothing as passed (openraft #1975).
+
+use std::collections::BTreeSet;
+
+use super::{Account, NAMES_MAX, Run};
+use crate::history::mark::OUT_OF_REACH;
+use crate::judge::timeline::{Injection, Timeline};
+use crate::judge::{idle, rare};
+
+/// Faults of the cluster file whose command failed or hung.
+pub(super) fn enter_failed_commands(run: &Run<'_>, account: &mut Account) {
+    for injection in run.timeline.injected().filter(|it| it.bit == Some(false) && !it.ceased) {
+        if let Some(said) = injection.bite_probe.as_ref().and_then(failed_command) {
+            let message = format!("{} had no effect: {said}", injection.name());
+            account.lacks(message, "fix that command in the cluster file");
+        }
+    }
+}
+
+/// Each requested kind must be injected, and each injected fault must take effect while clients work.
+pub(super) fn enter_effects(run: &Run<'_>, account: &mut Account) {
+    let Run { header, history, timeline, .. } = *run;
+    for kind in &header.requested {
+        enter_kind(kind, timeline, account);
+    }
+    enter_data_out_of_reach(timeline, account);
+    let messages = timeline.injected().filter_map(|it| Some((without_effect(it)?, it)));
+    for (message, Injection { kind, .. }) in messages {
+        let remedy = format!(
+            "check with `squall doctor` that this machine supports it, or leave {kind} out of `--faults`"
+        );
+        account.lacks(message, remedy);
+    }
+    for message in timeline.injected().filter_map(missing_stage) {
+        account.lacks(message, "the history is incomplete, so record the run again");
+    }
+    if idle::during_the_faults(header, history, timeline) {
+        account.lacks(
+            "no operation began or ended during the faults, although they left a majority of the nodes connected",
+            "use a shorter `--operation-timeout` or a longer `--fault-for`",
+        );
+    }
+    if let Some(message) = rare::no_success_after_a_retry(header, timeline) {
+        account.lacks(
+            message,
+            "use faults that interrupt operations, such as `--faults kill`, or `--retry none`",
+        );
+    }
+    for injection in timeline.injected() {
+        if let Some(reason) = refusal(injection) {
+            account.leaves_untested(
+                format!("the store refused the request of {}: {reason}", injection.name()),
+                "only the partition of this fault was tested",
+            );
+        }
+    }
+}
+
+/// The store's answer, if it refused the request that a fault consists of: `n1 refused: …`.
+pub fn refusal(injection: &Injection) -> Option<String> {
+    let answer = || injection.probe.as_ref()?.get("request")?.as_str();
+    let answer = injection.skipped.as_deref().or_else(answer)?;
+    // The answer begins with the node that was asked.
+    let is_refusal = answer.split([' ', ':']).nth(1) == Some("refused");
+    is_refusal.then(|| crate::escape::visible(answer, ANSWER_CHARS_MAX))
+}
+
+/// Longest answer of a store or a command in a message, in characters.
+const ANSWER_CHARS_MAX: usize = 300;
+
+/// A requested kind must be injected at least once.
+fn enter_kind(kind: &str, timeline: &Timeline, account: &mut Account) {
+    let mut of_kind = timeline.injections.iter().filter(|injection| injection.kind == kind);
+    if of_kind.clone().any(|injection| injection.skipped.is_none()) {
+        return;
+    }
+    let leave_out = format!("leave {kind} out of `--faults`");
+    let more_time = format!("use a longer `--time` so that it gets more chances, or {leave_out}");
+    match of_kind.next().map(|first| (refusal(first), first.skipped.as_deref())) {
+        Some((Some(answer), _)) => account
+            .lacks(format!("{kind} was requested, but the store refused it: {answer}"), leave_out),
+        Some((None, Some(reason))) => account.lacks(
+            format!("{kind} was requested, but all injections were skipped: {reason}"),
+            more_time,
+        ),
+        _ => account.lacks(format!("{kind} was requested but never injected"), more_time),
+    }
+}
+
+/// All that nodes wrote during the load must lie on the disks that faults reach.
+fn enter_data_out_of_reach(timeline: &Timeline, account: &mut Account) {
+    let mut nodes = BTreeSet::new();
+    let mut folders = BTreeSet::new();
+    for (node, counters) in &timeline.counters {
+        let found = counters.keys().filter_map(|name| name.strip_prefix(OUT_OF_REACH));
+        for folder in found {
+            nodes.insert(node.as_str());
+            folders.insert(folder);
+        }
+    }
+    let Some(first) = nodes.first() else { return };
+    let others = if nodes.len() > 1 { " and others" } else { "" };
+    let listed = |quote: &str| {
+        let folders: Vec<String> =
+            folders.iter().take(NAMES_MAX).map(|it| format!("{quote}{it}{quote}")).collect();
+        folders.join(", ")
+    };
+    account.lacks(
+        format!("{first}{others} wrote to {}, where no fault of a disk reaches", listed("")),
+        format!("add `data = [{}]` to the cluster file", listed("\"")),
+    );
+}
+
+/// Why an injected fault does not count: a probe denied its effect, or none looked.
+fn without_effect(injection: &Injection) -> Option<String> {
+    let name = injection.name();
+    match injection.bit {
+        Some(true) => None,
+        Some(false) if injection.ceased => {
+            Some(format!("{name} took effect, but its probe before the heal saw no effect"))
+        }
+        Some(false) if injection.bite_probe.as_ref().and_then(failed_command).is_some() => None,
+        Some(false) => Some(format!("{name} had no effect: its probe saw none")),
+        None if injection.went_past_asked() => {
+            Some(format!("{name} was never probed, so nothing shows that it took effect"))
+        }
+        None => Some(format!("{name} was started but never applied")),
+    }
+}
+
+/// What a command of the user's said that did not do its work, on any of its nodes.
+fn failed_command(probe: &serde_json::Value) -> Option<String> {
+    let of_nodes = probe["proofs"].as_array().into_iter().flatten();
+    let mut answers = std::iter::once(probe).chain(of_nodes).map(|proof| &proof["answered"]);
+    let said = answers.find(|answered| answered["ok"] == false)?["said"].as_str()?;
+    // Requests of Squall's own are answered, too.
+    said.contains(" of `fault.").then(|| crate::escape::visible(said, ANSWER_CHARS_MAX))
+}
+
+/// A stage that must have come before one that is there. Without it nobody knows from when to when
+/// the fault was in force.
+fn missing_stage(injection: &Injection) -> Option<String> {
+    let healed = injection.healed_ns.is_some();
+    let missing = [
+        ("asked", injection.asked_ns.is_none()),
+        ("applied", injection.applied_ns.is_none() && injection.went_past_asked()),
+        ("heal-asked", injection.heal_asked_ns.is_none() && healed),
+    ];
+    let (stage, _) = missing.into_iter().find(|(_, missing)| *missing)?;
+    Some(format!("{} has no stage `{stage}` in the history", injection.name()))
+}

@@ -1,0 +1,191 @@
+//! Final reads: a lost write shows only if its object is read again, and a node that lost its data
+//! only if it is asked.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use serde_json::Value as Json;
+
+use super::{Account, ObjectKind, Run, SLOW_RECOVERY, listed};
+use crate::history::History;
+use crate::history::mark::{REFUSED, REPLICAS_REFUSE};
+use crate::history::operation::{Function, Operation, Outcome};
+use crate::judge::timeline::Timeline;
+use crate::judge::vacuity::observes;
+use crate::model::Value;
+
+/// The phase in which every object is read once more.
+const FINAL: &str = "final";
+
+/// The `f` of a line of the harness that lists the nodes whose client port never opened.
+pub const WITHOUT_CLIENTS: &str = "nodes-without-clients";
+
+/// The changes and final reads of one workload.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct WorkloadAccount {
+    /// The name of the workload.
+    pub workload: String,
+    /// The kind of its objects.
+    pub objects: ObjectKind,
+    /// Writes that the store acknowledged.
+    pub acknowledged_writes: u64,
+    /// Objects that a write has changed, or may have changed.
+    pub changed_objects: u64,
+    /// How many of those need a final read and have none.
+    pub unread_objects: u64,
+}
+
+/// When the final phase began; the end of time if it never did.
+pub(in crate::judge) fn final_reads_began_ns(timeline: &Timeline) -> u64 {
+    timeline.phase_began_ns(FINAL).unwrap_or(u64::MAX)
+}
+
+/// What is counted of one workload.
+#[derive(Default)]
+struct Tally<'a> {
+    attempted_writes: u64,
+    acknowledged_writes: u64,
+    /// Each changed object, with the index of its first change.
+    changed: BTreeMap<&'a str, usize>,
+    read: BTreeSet<&'a str>,
+}
+
+/// Every changed object needs a successful final read. A write of unknown outcome counts as a change.
+pub(super) fn enter_objects(run: &Run<'_>, account: &mut Account) {
+    let final_ns = final_reads_began_ns(run.timeline);
+    let mut tallies: Vec<Tally<'_>> =
+        run.workloads.all().iter().map(|_| Tally::default()).collect();
+    for (index, (operation, access)) in run.history.operations.iter().zip(&run.accesses).enumerate()
+    {
+        let tally = &mut tallies[run.workloads.index_of(operation)];
+        let is_ok = operation.outcome == Outcome::Ok;
+        tally.attempted_writes += u64::from(access.is_write());
+        tally.acknowledged_writes += u64::from(access.is_write() && is_ok);
+        for object in access.changes.iter().filter(|_| operation.outcome != Outcome::Fail) {
+            tally.changed.entry(object).or_insert(index);
+        }
+        if is_ok && operation.invoked_ns >= final_ns {
+            tally.read.extend(access.reads.iter().map(|object| &**object));
+        }
+    }
+    let incomplete = incompletely_drained(run.history);
+    let any_writes = tallies.iter().any(|tally| tally.acknowledged_writes > 0);
+    for ((workload, kind), tally) in run.workloads.all().iter().zip(tallies) {
+        let is_unread = |object: &str| match kind {
+            ObjectKind::Keys | ObjectKind::Accounts => !tally.read.contains(object),
+            ObjectKind::Queues => !tally.read.contains(object) || incomplete.contains(object),
+            ObjectKind::Unreadable => false,
+        };
+        let unread = tally.changed.iter().filter(|(object, _)| is_unread(object));
+        let in_order: BTreeSet<(usize, &str)> = unread.map(|(it, index)| (*index, *it)).collect();
+        let unread: Vec<&str> = in_order.into_iter().map(|(_, object)| object).collect();
+        if let Some(message) = describe_unread(*kind, &unread) {
+            account.lacks(message, SLOW_RECOVERY);
+        }
+        if any_writes && tally.attempted_writes > 0 && tally.acknowledged_writes == 0 {
+            account.leaves_untested(
+                format!("no write of the workload {workload} was acknowledged"),
+                format!("see its errors in a run with `--workload {workload}`"),
+            );
+        }
+        account.workloads.push(WorkloadAccount {
+            workload: workload.clone(),
+            objects: *kind,
+            acknowledged_writes: tally.acknowledged_writes,
+            changed_objects: tally.changed.len() as u64,
+            unread_objects: unread.len() as u64,
+        });
+    }
+}
+
+fn describe_unread(kind: ObjectKind, unread: &[&str]) -> Option<String> {
+    match kind {
+        ObjectKind::Accounts if !unread.is_empty() => {
+            Some("the bank's accounts were changed but have no successful final read".into())
+        }
+        ObjectKind::Queues => listed(
+            unread,
+            "queue",
+            "was written but has no complete final drain",
+            "were written but have no complete final drain",
+        ),
+        _ => listed(
+            unread,
+            "key",
+            "was written but has no successful final read",
+            "were written but have no successful final read",
+        ),
+    }
+}
+
+/// Queues with a drain of unknown outcome and an acknowledged element that never came out. That drain
+/// may have taken the element, so a later, empty drain does not show whether it was lost.
+fn incompletely_drained(history: &History) -> BTreeSet<&str> {
+    let is_unknown_drain =
+        |it: &&Operation| it.outcome == Outcome::Unknown && history.function(it) == "drain";
+    let drains = history.operations.iter().filter(is_unknown_drain);
+    let doubtful: BTreeSet<&str> = drains.filter_map(|drain| history.key(drain)).collect();
+    let (mut enqueued, mut taken) = (BTreeSet::new(), BTreeSet::new());
+    for operation in history.operations.iter().filter(|it| it.outcome == Outcome::Ok) {
+        let Some(queue) = history.key(operation).filter(|key| doubtful.contains(key)) else {
+            continue;
+        };
+        let seen = operation.observed().map(|seen| Value::of(history, seen));
+        let of_queue = |element: Value| (queue, element.name());
+        match history.function(operation) {
+            "enqueue" => enqueued.extend([of_queue(Value::of(history, operation.argument))]),
+            "drain" => {
+                taken.extend(seen.and_then(|it| it.items()).into_iter().flatten().map(of_queue));
+            }
+            _ => taken.extend(seen.map(of_queue)),
+        }
+    }
+    enqueued.difference(&taken).map(|(queue, _)| *queue).collect()
+}
+
+/// Every live node that serves clients must answer a final read.
+pub(super) fn enter_nodes(run: &Run<'_>, account: &mut Account) {
+    let Run { header, history, timeline, .. } = *run;
+    let final_ns = final_reads_began_ns(timeline);
+    let may_refuse = header.extra.get(REPLICAS_REFUSE).and_then(Json::as_bool).unwrap_or(false);
+    let is_answer = |operation: &&Operation| match operation.outcome {
+        _ if operation.invoked_ns < final_ns => false,
+        Outcome::Ok => operation.f == Function::Read || observes(history, operation),
+        _ => may_refuse && history.error_kind(operation) == Some(REFUSED),
+    };
+    let answers = history.operations.iter().filter(is_answer);
+    let mut excused: BTreeSet<&str> = answers.filter_map(|it| history.node(it)).collect();
+    excused.extend(dead_at(timeline, final_ns));
+    let lists = history.harness_lines(WITHOUT_CLIENTS).filter_map(|line| line.value.as_array());
+    excused.extend(lists.flatten().filter_map(Json::as_str));
+    let nodes = header.nodes.iter().map(String::as_str);
+    let silent: Vec<&str> = nodes.filter(|node| !excused.contains(node)).collect();
+    let one = "is alive but answered no final read";
+    if let Some(message) = listed(&silent, "node", one, "are alive but answered no final read") {
+        let remedy = format!(
+            "if only a leader serves, add `leader` to the cluster file; else {SLOW_RECOVERY}"
+        );
+        account.lacks(message, remedy);
+    }
+}
+
+/// Nodes whose process had ended by `time_ns` and was not seen ready again since.
+fn dead_at(timeline: &Timeline, time_ns: u64) -> BTreeSet<&str> {
+    let ended: BTreeMap<&str, u64> = timeline
+        .exits
+        .iter()
+        .filter(|exit| exit.time_ns <= time_ns)
+        .map(|exit| (exit.node.as_str(), exit.time_ns))
+        .collect();
+    let back_since = |node: &str, ended_ns: u64| {
+        timeline.readiness.iter().any(|ready| {
+            ready.ok && ready.node == node && (ended_ns..=time_ns).contains(&ready.time_ns)
+        })
+    };
+    ended
+        .into_iter()
+        .filter(|(node, ended_ns)| !back_since(node, *ended_ns))
+        .map(|(node, _)| node)
+        .collect()
+}

@@ -1,0 +1,161 @@
+//! Leader changes: most data loss in a replicated store needs a failover, so a run without one proves
+//! little.
+//!
+//! The harness asks every node all the time whether it leads, and records each change of the answer.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{Account, Run};
+use crate::history::History;
+use crate::judge::idle::{Effect, effect, majority_together};
+use crate::judge::rare::beat_ns;
+use crate::judge::timeline::Injection;
+use crate::seconds::seconds;
+
+/// The `f` of the line with which the harness begins to watch leaders. Its value has `takes_over_ms`
+/// if the cluster file declares how long a failover takes.
+pub const LEADER_WATCH: &str = "leader-watch";
+
+/// The `f` of a line that says whether a node now claims to lead: `{"node": "n1", "leads": true}`.
+pub const LEADER_CLAIM: &str = "leader-claim";
+
+const NS_PER_MS: u64 = 1_000_000;
+
+/// The value of a [`LEADER_CLAIM`] line.
+#[derive(Deserialize)]
+struct Claim<'a> {
+    node: &'a str,
+    leads: bool,
+}
+
+/// Counts the leader changes, and requires one if a fault should have forced it.
+pub(super) fn enter(run: &Run<'_>, account: &mut Account) {
+    let Some(watch) = run.history.harness_lines(LEADER_WATCH).next() else { return };
+    let claims = claims(run.history);
+    let changes = changes_ns(&claims);
+    account.leader_changes = Some(changes.len() as u64);
+    let takes_over_ns =
+        watch.value["takes_over_ms"].as_u64().map(|ms| ms.saturating_mul(NS_PER_MS));
+    let forcing = takes_over_ns.and_then(|takes_over_ns| {
+        run.timeline.injected().find_map(|it| forces_failover(run, it, &claims, takes_over_ns))
+    });
+    match forcing {
+        Some((message, began_ns)) if changes.iter().all(|change_ns| *change_ns < began_ns) => {
+            account.lacks(
+                message,
+                "measure the failover with `squall doctor FILE` and set `takes_over` to it; remove `takes_over` if the store does not fail over",
+            );
+        }
+        _ if !changes.is_empty() => {}
+        _ if claims.iter().all(|(_, claim)| !claim.leads) => account.leaves_untested(
+            "no failover was tested: no node ever claimed to lead",
+            "check `leader` in the cluster file",
+        ),
+        _ => account.leaves_untested(
+            "no failover was tested: the leader never changed",
+            match (takes_over_ns, watch.value["described"].as_bool()) {
+                (None, Some(true)) => "set `takes_over` in the cluster file, so that faults last longer than a failover",
+                _ => "a kill, pause or partition of the leader must last longer than a failover (`--faults`, `--time`)",
+            },
+        ),
+    }
+}
+
+fn claims(history: &History) -> Vec<(u64, Claim<'_>)> {
+    let lines = history.harness_lines(LEADER_CLAIM);
+    lines.filter_map(|line| Some((line.time, Claim::deserialize(&line.value).ok()?))).collect()
+}
+
+/// When a node began to lead in the place of another one.
+///
+/// A leader that stops and resumes leading while no other node leads is no change. Neither is a node
+/// whose first answer is that it leads, as in a store with one leader for each shard.
+fn changes_ns(claims: &[(u64, Claim<'_>)]) -> Vec<u64> {
+    let (mut answered, mut claiming) = (BTreeSet::new(), BTreeSet::new());
+    // The nodes that claim to lead; while there are none, the last one that did.
+    let mut leaders = BTreeSet::new();
+    let mut changes = Vec::new();
+    for &(time_ns, Claim { node, leads }) in claims {
+        let is_first_answer = answered.insert(node);
+        if leads {
+            if !is_first_answer && !leaders.is_empty() && !leaders.contains(node) {
+                changes.push(time_ns);
+            }
+            claiming.insert(node);
+        } else {
+            claiming.remove(node);
+        }
+        if !claiming.is_empty() {
+            leaders.clone_from(&claiming);
+        }
+    }
+    changes
+}
+
+/// The node that claimed to lead at this time, if exactly one did.
+fn only_leader_at<'a>(claims: &[(u64, Claim<'a>)], time_ns: u64) -> Option<&'a str> {
+    let mut claiming = BTreeSet::new();
+    for (_, claim) in claims.iter().take_while(|(claimed_ns, _)| *claimed_ns <= time_ns) {
+        if claim.leads {
+            claiming.insert(claim.node)
+        } else {
+            claiming.remove(claim.node)
+        };
+    }
+    claiming.first().copied().filter(|_| claiming.len() == 1)
+}
+
+/// If this fault took the only leader away for longer than a failover takes, and the other nodes could
+/// have replaced it: the message for a run in which they did not, and when the fault began.
+fn forces_failover(
+    run: &Run<'_>,
+    injection: &Injection,
+    claims: &[(u64, Claim<'_>)],
+    takes_over_ns: u64,
+) -> Option<(String, u64)> {
+    let (began_ns, ended_ns) = (injection.began_ns()?, injection.heal_asked_ns?);
+    let lasted_ns = ended_ns.saturating_sub(injection.applied_ns?);
+    let lasted_ns = lasted_ns.min(beat_ns(injection).unwrap_or(u64::MAX));
+    if lasted_ns < takes_over_ns || injection.bit != Some(true) {
+        return None;
+    }
+    let (nodes, leader) = (&run.header.nodes, only_leader_at(claims, began_ns)?);
+    let own = effect_on_nodes(injection)?;
+    let is_cut = |from: &str, to: &str| own.cuts.iter().any(|cut| cut.0 == from && cut.1 == to);
+    let n_cut_off =
+        nodes.iter().filter(|node| is_cut(leader, node) && is_cut(node, leader)).count();
+    let is_away = own.down.iter().chain(&own.paused).any(|node| node == leader)
+        || (n_cut_off > 0 && 2 * (nodes.len() - n_cut_off) <= nodes.len());
+    // Another fault at the same time may have prevented the failover, in a way that is not known here.
+    let overlaps = |other: &&Injection| {
+        other.id != injection.id
+            && other.began_ns().is_some_and(|other_ns| other_ns < ended_ns)
+            && other.healed_ns.is_none_or(|other_ns| other_ns > began_ns)
+    };
+    let others = run.timeline.injected().filter(overlaps).map(effect);
+    let mut effects: Vec<Effect> = others.collect::<Option<_>>()?;
+    // Of two nodes, the standby takes over without a majority.
+    let is_standby_left =
+        nodes.len() == 2 && effects.is_empty() && own.down.len() + own.paused.len() == 1;
+    effects.push(own);
+    let message = format!(
+        "no failover happened: {} took the leader {leader} away for {}, and `takes_over` is {}",
+        injection.name(),
+        seconds(lasted_ns),
+        seconds(takes_over_ns)
+    );
+    (is_away && (is_standby_left || majority_together(nodes, &effects)))
+        .then_some((message, began_ns))
+}
+
+/// The nodes and links that a fault takes away, whatever else it does: a power failure also acts on
+/// disks.
+fn effect_on_nodes(injection: &Injection) -> Option<Effect> {
+    let mut state =
+        injection.resolved.as_ref()?.get("resolved")?.get("state")?.as_object()?.clone();
+    state.retain(|field, _| ["cuts", "down", "paused"].contains(&field.as_str()));
+    Effect::deserialize(&Value::Object(state)).ok()
+}

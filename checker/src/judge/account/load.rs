@@ -1,0 +1,178 @@
+//! The load: whether clients did enough before and after the faults, and whether they did it
+//! concurrently.
+
+use super::{Account, Run, SLOW_RECOVERY, final_reads_began_ns};
+use crate::history::mark::{Header, LATENCY_US};
+use crate::history::operation::{Operation, Outcome};
+use crate::judge::timeline::{Injection, Timeline};
+use crate::judge::vacuity::is_conclusive;
+use crate::sorting::LightSort as _;
+
+/// Fewest conclusive operations before the first fault, and again after the last heal
+/// (docs/verdicts.md gives the number).
+pub const OPERATIONS_MIN: usize = 100;
+
+/// One-way trips of an operation on a distant cluster: to the leader, from there to a majority and
+/// back, and home.
+const TRIPS_PER_OPERATION: u64 = 4;
+
+/// The store must acknowledge a write after the last heal, or at all in a run without faults, unless
+/// the workload writes nothing.
+pub(super) fn enter_writes(run: &Run<'_>, account: &mut Account) {
+    let operations = run.history.operations.iter().zip(&run.accesses);
+    let writes = operations.filter(|(_, access)| access.is_write()).map(|(write, _)| write);
+    let acknowledged = writes.clone().filter(|write| write.outcome == Outcome::Ok);
+    // A fault that was never healed is a gap of its own.
+    let healed_ns = first_fault_ns(run.timeline).and_then(|_| last_heal_ns(run.timeline).ok());
+    account.writes_after_last_heal = healed_ns.map(|healed_ns| {
+        acknowledged.clone().filter(|it| it.invoked_ns >= healed_ns).count() as u64
+    });
+    let n_attempts = writes.clone().count();
+    if n_attempts == 0 {
+        return;
+    }
+    if acknowledged.count() == 0 {
+        account.lacks(
+            format!("the store accepts no writes: none of {n_attempts} was acknowledged"),
+            "see the clients' errors with `squall check RUN --numbers`, and test the clients with `squall doctor FILE`",
+        );
+    } else if let (Some(healed_ns), Some(0)) = (healed_ns, account.writes_after_last_heal) {
+        match writes.filter(|write| write.invoked_ns >= healed_ns).count() {
+            0 => account.lacks(
+                "no write was attempted after the last heal, so the store may no longer accept writes",
+                "use a higher `--rate` or a lower `--reads`",
+            ),
+            n_late => account.lacks(
+                format!(
+                    "the store no longer accepts writes: none of {n_late} after the last heal was acknowledged"
+                ),
+                SLOW_RECOVERY,
+            ),
+        }
+    }
+}
+
+/// At least 100 conclusive operations before the first fault, and 100 after the last heal; 100 in all
+/// without faults. Fewer where nodes are far from each other ([`operations_min`]).
+pub(super) fn enter_operation_counts(run: &Run<'_>, account: &mut Account) {
+    let least = operations_min(run.header);
+    let mut require = |when: &str, if_unanswered: &str, is_in_time: &dyn Fn(&Operation) -> bool| {
+        let attempts = run.history.operations.iter().filter(|it| is_in_time(it));
+        let count = attempts.clone().filter(|it| is_conclusive(it)).count();
+        if count < least {
+            // More load does not help if the store fails most of what it gets.
+            let is_unanswered = count * 2 < attempts.count();
+            account.lacks(
+                format!("{count} conclusive operations {when}, but at least {least} are needed"),
+                if is_unanswered { if_unanswered } else { MORE_LOAD },
+            );
+        }
+    };
+    let Some(first_fault_ns) = first_fault_ns(run.timeline) else {
+        return require("in all", FAILS_WITHOUT_FAULTS, &|_| true);
+    };
+    let is_before = |it: &Operation| it.returned_ns().unwrap_or(it.invoked_ns) <= first_fault_ns;
+    require("before the first fault", FAILS_WITHOUT_FAULTS, &is_before);
+    match last_heal_ns(run.timeline) {
+        Ok(healed_ns) => {
+            require("after the last heal", SLOW_RECOVERY, &|it| it.invoked_ns >= healed_ns);
+        }
+        Err(unhealed) => account.lacks(
+            format!(
+                "the heal of {} was never verified, so nothing is proved after it",
+                unhealed.name()
+            ),
+            format!(
+                "see why in the run's `squall.log`, or leave {} out of `--faults`",
+                unhealed.kind
+            ),
+        ),
+    }
+}
+
+const MORE_LOAD: &str = "use a longer `--time` or a higher `--rate`";
+
+const FAILS_WITHOUT_FAULTS: &str = "most operations fail even without a fault; test the clients \
+    with `squall doctor FILE`, or give a slow store a longer `--operation-timeout`";
+
+/// Counts the answered operations of the load that overlap another one. A refused operation races with
+/// nothing, and final reads are concurrent only with each other.
+pub(super) fn enter_overlap(run: &Run<'_>, account: &mut Account) {
+    let final_ns = final_reads_began_ns(run.timeline);
+    let answered = run.history.operations.iter().filter(|it| is_conclusive(it));
+    let of_load = answered.filter(|operation| operation.invoked_ns < final_ns);
+    let mut intervals: Vec<(u64, u64)> =
+        of_load.filter_map(|it| Some((it.invoked_ns, it.returned_ns()?))).collect();
+    intervals.light_sort();
+    account.answered_operations = intervals.len() as u64;
+    account.overlapping_operations = count_overlapping(&intervals);
+    let clients = run.header.clients;
+    if clients > 1 && intervals.len() > 1 && account.overlapping_operations == 0 {
+        account.leaves_untested(
+            format!("no two operations overlapped, although there were {clients} clients"),
+            "to test concurrency, use a higher `--rate`",
+        );
+    }
+}
+
+/// How many of these sorted intervals overlap another one. Intervals that only touch do not.
+fn count_overlapping(intervals: &[(u64, u64)]) -> u64 {
+    let (mut count, mut latest_end) = (0, 0);
+    for (index, &(start, end)) in intervals.iter().enumerate() {
+        let overlaps_next = intervals.get(index + 1).is_some_and(|next| next.0 < end);
+        count += u64::from(start < latest_end || overlaps_next);
+        latest_end = latest_end.max(end);
+    }
+    count
+}
+
+fn first_fault_ns(timeline: &Timeline) -> Option<u64> {
+    timeline.injected().filter_map(Injection::began_ns).min()
+}
+
+/// How many operations prove something. Across a distance clients do fewer in the same time: what
+/// they can do in one second is then enough, if each has done one.
+fn operations_min(header: &Header) -> usize {
+    let clients = u64::from(header.clients.max(1));
+    let latency_us = header.extra.get(LATENCY_US).and_then(serde_json::Value::as_u64).unwrap_or(0);
+    let in_a_second = (clients * 1_000_000)
+        .checked_div(latency_us.saturating_mul(TRIPS_PER_OPERATION))
+        .map_or(usize::MAX, |count| usize::try_from(count.max(clients)).unwrap_or(usize::MAX));
+    OPERATIONS_MIN.min(in_a_second)
+}
+
+/// The moment from which no fault was in force, or the first fault that was never seen healed.
+fn last_heal_ns(timeline: &Timeline) -> Result<u64, &Injection> {
+    let mut last_ns = 0;
+    // One that was only asked for never came into force, which is a gap of its own.
+    for injection in timeline.injected().filter(|injection| injection.went_past_asked()) {
+        match injection.healed_ns {
+            Some(healed_ns) if injection.healed.is_some() => last_ns = last_ns.max(healed_ns),
+            _ => return Err(injection),
+        }
+    }
+    Ok(last_ns)
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn overlap_agrees_with_comparing_all_pairs() {
+        let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(48);
+        for _ in 0..500 {
+            let interval = |_| {
+                let start = rng.random_range(0..30);
+                (start, start + rng.random_range(1..6))
+            };
+            let mut all: Vec<(u64, u64)> = (0..7).map(interval).collect();
+            all.sort_unstable();
+            let meets = |a: usize, b: usize| a != b && all[a].0 < all[b].1 && all[b].0 < all[a].1;
+            let expected = (0..7).filter(|a| (0..7).any(|b| meets(*a, b))).count();
+            assert_eq!(count_overlapping(&all), expected as u64, "{all:?}");
+        }
+    }
+}

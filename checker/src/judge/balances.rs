@@ -1,0 +1,131 @@
+//! The rule that a bank's final balances include every acknowledged transfer.
+//!
+//! A transfer that is lost as a whole leaves the total unchanged, so the rule on the total cannot see
+//! it. If the store promises real-time order, a final read must show each account with its opening
+//! balance, all acknowledged transfers, and some of the transfers of unknown outcome. Each account is
+//! checked alone, so unknown transfers can hide a loss but never cause an accusation.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+
+use super::account::final_reads_began_ns;
+use super::finding::{Class, RuleFinding};
+use super::timeline::Timeline;
+use crate::history::History;
+use crate::history::operation::{Function, Operation, Outcome};
+use crate::transactions::{Level, Order};
+
+const RULE: &str = "bank";
+
+/// Most distinct sums of unknown transfers that are tracked for one account. With more, the account is
+/// not checked.
+const SUMS_MAX: usize = 10_000;
+
+#[derive(Deserialize)]
+struct Transfer {
+    from: String,
+    to: String,
+    amount: i32,
+}
+
+/// What the transfers did to one account.
+#[derive(Default)]
+struct Movements {
+    acknowledged: i64,
+    unknown: Vec<i64>,
+}
+
+impl Movements {
+    /// Whether the acknowledged transfers and a subset of the unknown ones add up to `change`.
+    fn can_explain(&self, change: i64) -> bool {
+        let mut sums = BTreeSet::from([self.acknowledged]);
+        for amount in &self.unknown {
+            let more: Vec<i64> = sums.iter().map(|sum| sum + amount).collect();
+            sums.extend(more);
+            if sums.len() > SUMS_MAX {
+                return true;
+            }
+        }
+        sums.contains(&change)
+    }
+}
+
+/// The first final read of a recorded run that contradicts the transfers.
+pub(super) fn finding(history: &History, timeline: &Timeline, level: Level) -> Option<RuleFinding> {
+    let total = history.header.as_ref()?.extra.get("total")?.as_i64()?;
+    if level.order != Order::RealTime || !history.doubts.is_empty() {
+        return None;
+    }
+    let mut accounts: BTreeMap<String, Movements> = BTreeMap::new();
+    let mut settled_ns = final_reads_began_ns(timeline);
+    let changes = history.operations.iter().filter(|it| it.f != Function::Read);
+    for operation in changes.filter(|it| it.outcome != Outcome::Fail) {
+        let Transfer { from, to, amount } =
+            serde_json::from_str(&history.value(operation.argument)).ok()?;
+        let returned_ns =
+            operation.returned_ns().map(|ns| ns.saturating_add(history.clock_error_ns()));
+        settled_ns = settled_ns.max(returned_ns.unwrap_or(0));
+        for (account, amount) in [(from, -i64::from(amount)), (to, i64::from(amount))] {
+            let movements = accounts.entry(account).or_default();
+            match operation.outcome {
+                Outcome::Ok => movements.acknowledged += amount,
+                _ => movements.unknown.push(amount),
+            }
+        }
+    }
+    let is_final_read = |it: &&Operation| {
+        it.f == Function::Read && it.outcome == Outcome::Ok && it.invoked_ns > settled_ns
+    };
+    history.operations.iter().filter(is_final_read).find_map(|read| {
+        let balances: BTreeMap<String, i64> =
+            serde_json::from_str(&history.value(read.observed()?)).ok()?;
+        // All accounts of the workload open with the same balance.
+        let opening = total.checked_div(i64::try_from(balances.len()).ok()?)?;
+        let untouched = Movements::default();
+        balances.iter().find_map(|(account, balance)| {
+            let movements = accounts.get(account).unwrap_or(&untouched);
+            if movements.can_explain(balance.saturating_sub(opening)) {
+                return None;
+            }
+            let message = format!(
+                "the final balance of account `{account}` contradicts the acknowledged transfers"
+            );
+            Some(RuleFinding::broken(RULE, Class::Safety, message).with_evidence([
+                format!("the final read on line {} shows {balance}", read.invoke_line()),
+                format!(
+                    "the account opened with {opening}, and the acknowledged transfers leave {}",
+                    opening.saturating_add(movements.acknowledged)
+                ),
+                format!(
+                    "no subset of its {} transfers of unknown outcome makes up the difference",
+                    movements.unknown.len()
+                ),
+            ]))
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn explaining_a_balance_agrees_with_trying_all_subsets() {
+        let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(48);
+        for n_unknown in (0..6).cycle().take(300) {
+            let unknown: Vec<i64> = (0..n_unknown).map(|_| rng.random_range(-9..10)).collect();
+            let movements = Movements { acknowledged: rng.random_range(-9..10), unknown };
+            let sum_of = |subset: u32| {
+                let chosen = (0..n_unknown).filter(|index| subset & (1 << index) != 0);
+                movements.acknowledged + chosen.map(|index| movements.unknown[index]).sum::<i64>()
+            };
+            for change in -20..20 {
+                let expected = (0..1 << n_unknown).any(|subset| sum_of(subset) == change);
+                assert_eq!(movements.can_explain(change), expected);
+            }
+        }
+    }
+}

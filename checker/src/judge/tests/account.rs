@@ -1,0 +1,191 @@
+//! The account of a run: writes after the heal, failovers, concurrency, refusals, and drains.
+
+use serde_json::{Value, json};
+
+use super::{Story, good_but, judged};
+use crate::history::History;
+use crate::judge::account::{Account, LEADER_CLAIM, LEADER_WATCH, REMEDY, WITHOUT_CLIENTS};
+use crate::judge::timeline::Timeline;
+use crate::verdict::Verdict;
+
+fn account(story: &Story) -> Account {
+    let history = History::read(story.text().as_bytes()).unwrap();
+    Account::of(&history, &Timeline::of(&history)).unwrap()
+}
+
+/// The first line of a verdict that must be `VACUOUS` and name a remedy.
+fn vacuous(story: &Story) -> String {
+    let judgement = judged(story);
+    assert_eq!(judgement.verdict, Verdict::Vacuous, "{:?}", judgement.findings);
+    let first = judgement.decisive().unwrap();
+    assert!(first.evidence[0].starts_with(REMEDY), "{first:?}");
+    first.message.clone()
+}
+
+/// The notes of a verdict that must be `VALID`.
+fn valid(story: &Story) -> String {
+    let judgement = judged(story);
+    assert_eq!(judgement.verdict, Verdict::Valid, "{:?}", judgement.findings);
+    judgement.notes.join("\n")
+}
+
+/// Adds an operation of half a millisecond, by a process of its own.
+fn operation(story: &mut Story, time_ms: u64, (f, key): (&str, &str), end: &str, value: Value) {
+    let (process, time) = (1_000 + story.operations.len(), time_ms * 1_000_000);
+    let argument = if ["read", "drain"].contains(&f) { Value::Null } else { value.clone() };
+    story.operations.extend([
+        json!({"time": time, "type": "invoke", "process": process, "f": f, "key": key, "value": argument}),
+        json!({"time": time + 500_000, "type": end, "process": process, "f": f, "key": key, "value": value, "node": "n1"}),
+    ]);
+}
+
+/// A run in which only reads succeed after the heal.
+fn without_late_writes(story: &mut Story) {
+    story.recovery = 0;
+    (2_100..2_200).for_each(|ms| operation(story, ms, ("read", "k"), "ok", json!(198)));
+}
+
+#[test]
+fn a_good_run_accounts_for_its_writes() {
+    let account = account(&Story::good());
+    let workload = &account.workloads[0];
+    let counts = (workload.acknowledged_writes, workload.changed_objects, workload.unread_objects);
+    assert_eq!(counts, (100, 1, 0));
+    assert_eq!((account.writes_after_last_heal, account.leader_changes), (Some(50), None));
+}
+
+#[test]
+fn a_store_that_only_serves_reads_after_the_heal_is_vacuous_unless_nobody_writes() {
+    for end in ["fail", "info"] {
+        let story = good_but(|story| {
+            without_late_writes(story);
+            operation(story, 2_300, ("write", "k"), end, json!(7));
+        });
+        assert!(vacuous(&story).starts_with("the store no longer accepts writes"));
+    }
+    valid(&good_but(|story| {
+        (story.warm_up, story.recovery) = (0, 0);
+        for ms in (100..200).chain(2_100..2_200) {
+            operation(story, ms, ("read", "k"), "ok", Value::Null);
+        }
+    }));
+}
+
+#[test]
+fn a_run_says_if_its_clients_never_overlapped() {
+    assert!(!valid(&Story::good()).contains("overlapped"), "it has one client");
+    let good_but = |change: &dyn Fn(&mut Story)| {
+        good_but(|story| {
+            story.header.as_mut().unwrap()["clients"] = 2.into();
+            change(story);
+        })
+    };
+    let with =
+        |end| valid(&good_but(&|story| operation(story, 102, ("read", "k"), end, json!(100))));
+    assert!(with("fail").contains("no two operations overlapped"), "a refusal races with nothing");
+    assert!(!with("ok").contains("overlapped"));
+}
+
+/// A run whose fault of 1 s does this to the nodes. n1 leads at first, and `claims` follow.
+fn with_leader(takes_over_ms: Option<u64>, state: &Value, claims: &[(u64, &str, bool)]) -> Story {
+    good_but(|story| {
+        story.stage("applied", |stage| stage["resolved"] = json!({"resolved": {"state": state}}));
+        operation(story, 1_500, ("read", "k"), "fail", Value::Null);
+        story.finding(LEADER_WATCH, 10, json!({"takes_over_ms": takes_over_ms, "described": true}));
+        for (ms, node, leads) in
+            [(11, "n1", true), (11, "n2", false), (11, "n3", false)].iter().chain(claims)
+        {
+            story.finding(LEADER_CLAIM, *ms, json!({"node": node, "leads": leads}));
+        }
+    })
+}
+
+#[test]
+fn a_fault_that_should_force_a_failover_needs_one() {
+    let isolated = json!({"cuts": [["n1", "n2"], ["n2", "n1"], ["n1", "n3"], ["n3", "n1"]]});
+    let power = json!({"down": ["n1"], "disks": {}});
+    for state in [json!({"down": ["n1"]}), json!({"paused": ["n1"]}), isolated, power] {
+        let returns = [(1_100, "n1", false), (2_200, "n1", true)];
+        assert!(
+            vacuous(&with_leader(Some(500), &state, &returns)).starts_with("no failover happened")
+        );
+        assert!(valid(&with_leader(None, &state, &returns)).contains("no failover was tested"));
+        // The old leader may go on claiming to lead.
+        let replaced = with_leader(Some(500), &state, &[(1_600, "n2", true), (2_100, "n1", false)]);
+        assert!(!valid(&replaced).contains("failover"));
+        assert_eq!(account(&replaced).leader_changes, Some(1));
+    }
+}
+
+#[test]
+fn a_fault_that_need_not_force_a_failover_leaves_it_untested() {
+    let cases = [
+        (2_000, json!({"down": ["n1"]})),
+        (500, json!({"down": ["n2"]})),
+        (500, json!({"down": ["n1", "n2"]})),
+        (500, json!({"cuts": [["n2", "n1"], ["n3", "n1"]]})),
+    ];
+    for (takes_over_ms, state) in cases {
+        let notes = valid(&with_leader(Some(takes_over_ms), &state, &[]));
+        assert!(notes.contains("no failover was tested"), "{state}");
+    }
+    let with_two_leaders = with_leader(Some(500), &json!({"down": ["n1"]}), &[(12, "n2", true)]);
+    valid(&with_two_leaders);
+}
+
+#[test]
+fn leadership_that_returns_to_the_first_node_is_two_changes() {
+    let claims =
+        [(1_100, "n2", true), (1_200, "n1", false), (2_100, "n2", false), (2_200, "n1", true)];
+    assert_eq!(account(&with_leader(None, &json!({}), &claims)).leader_changes, Some(2));
+}
+
+#[test]
+fn a_refused_fault_is_reported_as_refused() {
+    let answered = |answer: &'static str| {
+        valid(&good_but(|story| {
+            story.stage("healed", |stage| stage["probe"]["request"] = answer.into())
+        }))
+    };
+    assert!(
+        answered("n1 refused: unhealthy cluster")
+            .contains("the store refused the request of fault 1")
+    );
+    assert!(!answered("n1 did not say: connection refused").contains("refused"));
+}
+
+#[test]
+fn a_node_without_a_client_port_needs_no_final_read() {
+    let mut story = good_but(|story| story.final_reads.truncate(2));
+    assert_eq!(vacuous(&story), "node n3 is alive but answered no final read");
+    story.finding(WITHOUT_CLIENTS, 2_900, json!(["n3"]));
+    valid(&story);
+}
+
+#[test]
+fn a_drain_of_unknown_outcome_may_hide_a_lost_element() {
+    let unread_after = |drains: &[(&str, Value)]| {
+        let story = good_but(|story| {
+            story.header.as_mut().unwrap()["workload"] = "queue".into();
+            (story.warm_up, story.recovery, story.final_reads) = (0, 0, Vec::new());
+            operation(story, 2_200, ("enqueue", "q"), "ok", json!(1));
+            for (ms, (end, seen)) in (3_100..).zip(drains) {
+                operation(story, ms, ("drain", "q"), end, seen.clone());
+            }
+        });
+        account(&story).workloads[0].unread_objects
+    };
+    assert_eq!(unread_after(&[("ok", json!([1]))]), 0);
+    assert_eq!(unread_after(&[("info", Value::Null), ("ok", json!([1]))]), 0);
+    assert_eq!(unread_after(&[("info", Value::Null), ("ok", json!([]))]), 1);
+}
+
+#[test]
+fn a_deadline_that_a_clock_fault_did_not_move_is_not_blamed_on_the_store() {
+    let mut story = good_but(|story| story.not_ready("n2", "recovery"));
+    assert_eq!(judged(&story).verdict, Verdict::Invalid);
+    story.finding("unmoved-deadline", 1_500, json!({"node": "n2", "call": "timerfd_settime"}));
+    let judgement = judged(&story);
+    assert_eq!(judgement.verdict, Verdict::Unknown);
+    assert!(judgement.decisive().unwrap().message.contains("timerfd_settime"));
+}

@@ -1,0 +1,126 @@
+//! When a run counts as hanging, and what is saved of it then.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crate::judging;
+use crate::plan::Plan;
+use crate::results::{LATEST, RunFolder};
+
+/// What a run may take beyond all bounds of its plan: slow heals, and the checker on a busy machine.
+const SLACK: Duration = Duration::from_secs(90);
+
+/// What a run may take until its plan is written.
+pub(super) const PLANNED_MAX: Duration = Duration::from_secs(120);
+
+/// The time limit of one run, which follows from the plan that the run writes.
+pub(super) struct Deadline {
+    /// Where the run makes its folder.
+    out: PathBuf,
+    /// The newest run in `out` before this one.
+    before: Option<PathBuf>,
+    began: Instant,
+    /// The limit while the plan is not known.
+    unplanned: Duration,
+    /// The limit by the plan, once that is known.
+    planned: Option<Duration>,
+    /// How long the frozen nodes of a violation may be held in addition.
+    holds: Duration,
+}
+
+impl Deadline {
+    /// For a run that is about to start.
+    pub(super) fn start(out: &Path, unplanned: Duration, holds: Duration) -> Deadline {
+        let before = fs::read_link(out.join(LATEST)).ok();
+        Deadline {
+            out: out.to_owned(),
+            before,
+            began: Instant::now(),
+            unplanned,
+            planned: None,
+            holds,
+        }
+    }
+
+    /// How long the run may take, as far as is known now.
+    pub(super) fn limit(&mut self) -> Duration {
+        self.planned = self.planned.or_else(|| {
+            let plan = Plan::from_json(&fs::read_to_string(self.folder()?.plan()).ok()?).ok()?;
+            Some(Duration::from_millis(plan.timing.longest_ms()).saturating_add(SLACK))
+        });
+        self.planned.map_or(self.unplanned, |planned| planned.saturating_add(self.holds))
+    }
+
+    /// Whether the run has taken longer than it may.
+    pub(super) fn has_passed(&mut self) -> bool {
+        self.began.elapsed() > self.limit()
+    }
+
+    /// Checks what a run recorded before it was cut off. If that shows a violation, the run gets its
+    /// verdict and reports, and this returns true. Otherwise it stays without a verdict, because a prefix
+    /// cannot be valid.
+    pub(super) fn save_violation(&self) -> bool {
+        self.folder().is_some_and(|folder| judging::judge_if_invalid(&folder).unwrap_or(false))
+    }
+
+    /// The run's folder, once it exists.
+    fn folder(&self) -> Option<RunFolder> {
+        let newest = fs::read_link(self.out.join(LATEST)).ok();
+        let own = newest.filter(|newest| Some(newest) != self.before.as_ref())?;
+        Some(RunFolder::at(self.out.join(own)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_checker::verdict::Verdict;
+
+    use super::*;
+    use crate::options::plan::of_words;
+    use crate::results::left::Left;
+
+    fn plan(words: &str) -> Plan {
+        of_words(&words.split(' ').map(String::from).collect::<Vec<_>>()).expect("a plan")
+    }
+
+    #[test]
+    fn the_limit_follows_the_plan_of_the_run_and_not_that_of_an_earlier_one() {
+        let out = tempfile::tempdir().expect("a folder");
+        let write_plan = |seed: u64, plan: &Plan| {
+            let folder = RunFolder::create(out.path(), "raft", seed).expect("a run folder");
+            fs::write(folder.plan(), plan.to_json()).expect("a plan file");
+        };
+        write_plan(1, &plan("raft --seed=1 --time=5s"));
+        let mut deadline = Deadline::start(out.path(), PLANNED_MAX, Duration::ZERO);
+        assert_eq!(deadline.limit(), PLANNED_MAX);
+        let mut slow = plan("raft --seed=2 --time=100s");
+        slow.timing.recovery_bound_ms = 312_000;
+        write_plan(2, &slow);
+        assert!(deadline.limit() > Duration::from_secs(100 + 2 * 312));
+    }
+
+    #[test]
+    fn a_run_that_was_cut_off_gets_a_verdict_only_for_a_violation() {
+        for (seen, expected) in [(1, None), (2, Some(Verdict::Invalid))] {
+            let out = tempfile::tempdir().expect("a folder");
+            let deadline = Deadline::start(out.path(), PLANNED_MAX, Duration::ZERO);
+            let folder = RunFolder::create(out.path(), "raft", 1).expect("a run folder");
+            let line = |time: u32, kind: &str, f: &str, value: u32| {
+                format!(
+                    r#"{{"time":{time},"type":"{kind}","process":0,"f":"{f}","key":"k","value":{value}}}"#
+                )
+            };
+            let lines = [
+                r#"{"squall_history":1,"nodes":["n1"],"workload":"register"}"#.to_owned(),
+                line(1, "invoke", "write", 1),
+                line(2, "ok", "write", 1),
+                line(3, "invoke", "read", 0),
+                line(4, "ok", "read", seen),
+            ];
+            fs::write(folder.history(), lines.join("\n") + "\n").expect("a history");
+            assert_eq!(deadline.save_violation(), expected.is_some());
+            assert_eq!(Left::in_folder(&folder).map(|left| left.verdict), expected);
+        }
+    }
+}

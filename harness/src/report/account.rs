@@ -1,0 +1,45 @@
+//! The account of a run in words: what its verdict rests on.
+
+use squall_checker::judge::account::{Account, ObjectKind, WorkloadAccount};
+
+use super::words::{count, percent, plural};
+
+/// `4 812 acknowledged writes on 126 keys, all keys read at the end; 3 leader changes; 61 % of
+/// operations overlapped another`.
+pub(super) fn sentence(account: &Account) -> String {
+    let mut facts = vec![writes(&account.workloads)];
+    facts.extend(
+        account
+            .writes_after_last_heal
+            .map(|it| format!("{} after the last heal", plural(it, "write"))),
+    );
+    facts.extend(account.leader_changes.map(|changes| plural(changes, "leader change")));
+    if account.answered_operations > 0 {
+        let share = percent(account.overlapping_operations, account.answered_operations);
+        facts.push(format!("{share} of operations overlapped another"));
+    }
+    facts.join("; ")
+}
+
+fn writes(workloads: &[WorkloadAccount]) -> String {
+    let sum = |figure: fn(&WorkloadAccount) -> u64| workloads.iter().map(figure).sum::<u64>();
+    let are_all = |kind: ObjectKind| workloads.iter().all(|workload| workload.objects == kind);
+    let noun =
+        [(ObjectKind::Keys, "key"), (ObjectKind::Queues, "queue"), (ObjectKind::Accounts, "bank")]
+            .into_iter()
+            .find_map(|(kind, noun)| are_all(kind).then_some(noun))
+            .unwrap_or("object");
+    let (n_changed, n_unread) = (sum(|it| it.changed_objects), sum(|it| it.unread_objects));
+    let writes = plural(sum(|it| it.acknowledged_writes), "acknowledged write");
+    let changed = format!("{writes} on {}", plural(n_changed, noun));
+    match n_unread {
+        _ if n_changed == 0 => writes,
+        _ if are_all(ObjectKind::Unreadable) => changed,
+        0 if workloads.iter().any(|workload| workload.objects == ObjectKind::Unreadable) => {
+            format!("{changed}, all but the locks read at the end")
+        }
+        0 if n_changed == 1 => format!("{changed}, read at the end"),
+        0 => format!("{changed}, all {noun}s read at the end"),
+        _ => format!("{changed}, {} not read at the end", count(n_unread)),
+    }
+}

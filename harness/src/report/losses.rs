@@ -1,0 +1,104 @@
+//! The files that power failures damaged or removed: how the run records them, and how a report names
+//! them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use squall_checker::history::History;
+use squall_checker::sorting::LightSort as _;
+
+use super::numbers_text::tenths;
+use super::words::{plural, shown};
+use crate::codec;
+
+/// The `f` of the harness's line that holds a [`PowerLoss`].
+pub(crate) const POWER_LOSS: &str = "power-loss";
+
+/// Most files of each kind that one line lists.
+pub(crate) const FILES_MAX: usize = 20;
+
+/// Most files in `/tmp` and `/dev/shm` that a sentence names.
+const SCRATCH_NAMED_MAX: usize = 5;
+
+/// What one power failure took from one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PowerLoss {
+    pub(crate) node: String,
+    /// Files on its disk, the oldest loss first.
+    pub(crate) files: Vec<FileLoss>,
+    /// The files in its `/tmp` and `/dev/shm`, with their sizes.
+    pub(crate) scratch: Vec<(String, u64)>,
+}
+
+/// What a power failure took from a file on a disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FileLoss {
+    pub(crate) path: String,
+    pub(crate) bytes: u64,
+    /// The age of its oldest change that was not durable.
+    pub(crate) age_ms: u64,
+    /// Whether the file lost its name, and not only bytes.
+    pub(crate) lost_name: bool,
+}
+
+/// The losses of a run that took anything, in order of time.
+pub(super) fn of(history: &History) -> Vec<PowerLoss> {
+    let lines = history.marks.iter().filter(|mark| mark.event.f == POWER_LOSS);
+    lines.filter_map(|mark| codec::from_value(&mark.event.value).ok()).collect()
+}
+
+/// One sentence for each of at most `most` files, with its oldest loss. The oldest come first, because a
+/// store that syncs loses only what it wrote last.
+pub(super) fn of_disks(losses: &[PowerLoss], most: usize) -> Vec<String> {
+    let mut oldest: BTreeMap<(&str, &str), &FileLoss> = BTreeMap::new();
+    for PowerLoss { node, files, .. } in losses {
+        for file in files {
+            let kept = oldest.entry((node, &file.path)).or_insert(file);
+            *kept = if file.age_ms > kept.age_ms { file } else { kept };
+        }
+    }
+    let mut all: Vec<_> = oldest.into_iter().collect();
+    all.light_sort_by_key(|(_, file)| Reverse(file.age_ms));
+    let sentence = |((node, path), file): &((&str, &str), &FileLoss)| {
+        let (node, path, bytes) = (shown(node), shown(path), plural(file.bytes, "byte"));
+        let age = match file.age_ms {
+            ..1_000 => format!("{} ms", file.age_ms),
+            age_ms => format!("{} s", tenths(age_ms)),
+        };
+        match file.lost_name {
+            true => format!(
+                "power failure: {node} lost the file `{path}` ({bytes}), named {age} before and not synced"
+            ),
+            false => format!(
+                "power failure: {node} lost {bytes} of `{path}`, written {age} before and not synced"
+            ),
+        }
+    };
+    let more = all.len().checked_sub(most).filter(|more| *more > 0);
+    let more =
+        more.map(|more| format!("… and {}, in verdict.json", plural(more as u64, "more file")));
+    all.iter().take(most).map(sentence).chain(more).collect()
+}
+
+/// One sentence for each node that had files in `/tmp` or `/dev/shm` when its power failed.
+pub(super) fn of_scratch(losses: &[PowerLoss]) -> Vec<String> {
+    let mut by_node: BTreeMap<&str, BTreeMap<&str, u64>> = BTreeMap::new();
+    for loss in losses.iter().filter(|loss| !loss.scratch.is_empty()) {
+        let files = by_node.entry(&loss.node).or_default();
+        files.extend(loss.scratch.iter().map(|(path, bytes)| (path.as_str(), *bytes)));
+    }
+    let sentence = |(node, files): (&str, BTreeMap<&str, u64>)| {
+        let name = |(path, bytes): (&&str, &u64)| {
+            format!("`{}` ({})", shown(path), plural(*bytes, "byte"))
+        };
+        let named: Vec<String> = files.iter().take(SCRATCH_NAMED_MAX).map(name).collect();
+        let more = if files.len() > named.len() { " and more" } else { "" };
+        format!(
+            "a power failure emptied /tmp and /dev/shm of {}, which held {}{more}; durable data belongs in the node's folder",
+            shown(node),
+            named.join(", ")
+        )
+    };
+    by_node.into_iter().map(sentence).collect()
+}

@@ -1,0 +1,221 @@
+//! Outages: for how long no client got an answer, measured separately for reads and writes.
+//!
+//! An outage lasts from an attempt that is unavailable or unanswered to the next conclusive answer to
+//! any client. Final reads are not load, and are left out.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde_json::Value;
+use squall_checker::history::History;
+use squall_checker::history::operation::{KeyId, Operation, Outcome};
+use squall_checker::history::parts::SEATS;
+use squall_checker::judge::account::Workloads;
+use squall_checker::judge::is_conclusive;
+use squall_checker::judge::timeline::Timeline;
+use squall_checker::sorting::LightSort as _;
+
+use super::numbers_text::tenths;
+use super::words::{count, percent};
+use crate::client::ANSWERS;
+use crate::plan::{FINAL, POSTED};
+
+/// An attempt that is answered in the end counts as unanswered meanwhile if no client got an answer for
+/// this much longer than the median latency.
+pub(crate) const SLOW_ANSWER_MS: u64 = 100;
+
+const NS_PER_MS: u64 = 1_000_000;
+
+/// The outages of a history. A kind of operation that was never attempted has none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct Outages {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reads: Option<Availability>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) writes: Option<Availability>,
+}
+
+/// The outages of one kind of operation.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct Availability {
+    /// The longest outage, rounded up; 0 if there was none.
+    pub(crate) longest_ms: u64,
+    /// When it began, on the history's clock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    longest_began_ns: Option<u64>,
+    /// Whether it still lasted when the load ended.
+    longest_never_ended: bool,
+    /// The time without an outage, of `observed_ms`.
+    available_ms: u64,
+    /// From the first attempt to the end of the last one.
+    observed_ms: u64,
+}
+
+/// An operation of the load.
+#[derive(Debug, Clone, Copy)]
+struct Attempt {
+    invoked_ns: u64,
+    /// When it returned; its invocation if it never did.
+    ended_ns: u64,
+    is_answered: bool,
+    /// Whether a failure of it says that the store is unavailable.
+    can_begin_outage: bool,
+}
+
+impl Outages {
+    /// Measures the outages of a history.
+    pub(crate) fn of(history: &History, timeline: &Timeline) -> Outages {
+        let final_ns = timeline.phase_began_ns(FINAL).unwrap_or(u64::MAX);
+        let field = |name: &str| history.header.as_ref()?.extra.get(name);
+        let n_seats = field(SEATS).and_then(Value::as_u64).unwrap_or(1).max(1);
+        // A writer that stays at a follower is always refused, which is not an outage.
+        let posted = field(POSTED).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+        let (workloads, locks) = (Workloads::of(history), HeldLocks::of(history));
+        let (mut reads, mut writes) = (Vec::new(), Vec::new());
+        for operation in history.operations.iter().filter(|it| it.invoked_ns < final_ns) {
+            let is_answered = is_conclusive(operation)
+                || operation.outcome == Outcome::Fail
+                    && (history.error_kind(operation).is_some_and(|kind| ANSWERS.contains(&kind))
+                        || locks.explain_failure(history, operation));
+            let kind =
+                if workloads.access(operation).is_write() { &mut writes } else { &mut reads };
+            kind.push(Attempt {
+                invoked_ns: operation.invoked_ns,
+                ended_ns: operation.returned_ns().unwrap_or(operation.invoked_ns),
+                is_answered,
+                can_begin_outage: !posted.contains(&(operation.process % n_seats).into()),
+            });
+        }
+        Outages { reads: Availability::of(reads), writes: Availability::of(writes) }
+    }
+
+    /// Each kind that was attempted, with its name.
+    pub(super) fn kinds(self) -> impl Iterator<Item = (&'static str, Availability)> {
+        let all = [("reads", self.reads), ("writes", self.writes)];
+        // A file without real times has nothing to measure.
+        all.into_iter()
+            .filter_map(|(name, kind)| Some((name, kind.filter(|it| it.observed_ms > 0)?)))
+    }
+
+    /// `longest outage: reads 30 ms from 5.1 s, writes none; …`; nothing without attempts.
+    pub(super) fn lines(self) -> Vec<String> {
+        let list = |describe: fn(Availability) -> String| {
+            let kinds = self.kinds().map(|(name, kind)| format!("{name} {}", describe(kind)));
+            kinds.collect::<Vec<_>>().join(", ")
+        };
+        if self.kinds().next().is_none() {
+            return Vec::new();
+        }
+        vec![
+            format!("longest outage: {}", list(Availability::describe_longest)),
+            format!("available, share of time: {}", list(Availability::describe_share)),
+        ]
+    }
+}
+
+impl Availability {
+    fn of(mut attempts: Vec<Attempt>) -> Option<Availability> {
+        attempts.light_sort_by_key(|attempt| attempt.invoked_ns);
+        let first_ns = attempts.first()?.invoked_ns;
+        let end_ns = attempts.iter().map(|attempt| attempt.ended_ns).max()?;
+        let answered = || attempts.iter().filter(|attempt| attempt.is_answered);
+        let mut answers: Vec<&Attempt> = answered().collect();
+        answers.light_sort_by_key(|answer| answer.ended_ns);
+        let mut latencies_ns: Vec<u64> =
+            answered().map(|attempt| attempt.ended_ns.saturating_sub(attempt.invoked_ns)).collect();
+        latencies_ns.light_sort();
+        let median_ns = latencies_ns.get(latencies_ns.len().saturating_sub(1) / 2).copied();
+        let slow_ns = median_ns.unwrap_or(0).saturating_add(SLOW_ANSWER_MS * NS_PER_MS);
+        let mut result = Availability::default();
+        let (mut longest_ns, mut total_ns, mut counted_until_ns) = (0, 0, 0);
+        for Attempt { invoked_ns, ended_ns, can_begin_outage, .. } in attempts.iter().copied() {
+            if !can_begin_outage || invoked_ns < counted_until_ns {
+                continue;
+            }
+            let next_answer = answers.get(answers.partition_point(|it| it.ended_ns < invoked_ns));
+            let until_ns = next_answer.map_or(end_ns, |answer| answer.ended_ns).max(invoked_ns);
+            let length_ns = until_ns - invoked_ns;
+            // The store was at work on that answer while this attempt was open, as when only a follower
+            // refuses. An attempt that is answered itself is always such a case.
+            let was_serving = next_answer.is_some_and(|answer| answer.invoked_ns <= ended_ns);
+            if was_serving && length_ns <= slow_ns {
+                continue;
+            }
+            (total_ns, counted_until_ns) = (total_ns + length_ns, until_ns);
+            if length_ns > longest_ns {
+                longest_ns = length_ns;
+                result.longest_began_ns = Some(invoked_ns);
+                result.longest_never_ended = next_answer.is_none();
+            }
+        }
+        let observed_ns = end_ns.saturating_sub(first_ns);
+        result.longest_ms = longest_ns.div_ceil(NS_PER_MS);
+        result.observed_ms = observed_ns / NS_PER_MS;
+        result.available_ms = observed_ns.saturating_sub(total_ns) / NS_PER_MS;
+        Some(result)
+    }
+
+    /// The share of the time without an outage, from 0 to 1.
+    pub(crate) fn share(self) -> Option<f64> {
+        (self.observed_ms > 0).then(|| self.available_ms as f64 / self.observed_ms as f64)
+    }
+
+    /// `16 200 ms from 5.1 s`.
+    pub(super) fn describe_longest(self) -> String {
+        let Some(began_ns) = self.longest_began_ns else { return "none".into() };
+        let end = if self.longest_never_ended { " to the end" } else { "" };
+        format!("{} ms from {} s{end}", count(self.longest_ms), tenths(began_ns / NS_PER_MS))
+    }
+
+    /// `41.0 %`.
+    pub(super) fn describe_share(self) -> String {
+        percent(self.available_ms, self.observed_ms)
+    }
+}
+
+/// When each lock was held. A client program reports a held lock like any other failure, so only the
+/// history can tell that the store answered.
+struct HeldLocks(BTreeMap<Option<KeyId>, Vec<(u64, u64)>>);
+
+impl HeldLocks {
+    /// A lock counts as held from the start of an acquisition to the end of its holder's next operation
+    /// on it, which is the release.
+    fn of(history: &History) -> HeldLocks {
+        let mut held: BTreeMap<Option<KeyId>, Vec<(u64, u64)>> = BTreeMap::new();
+        let mut holders: BTreeMap<(Option<KeyId>, u64), usize> = BTreeMap::new();
+        for operation in &history.operations {
+            let holder = (operation.key, operation.process);
+            match (history.function(operation), operation.outcome) {
+                ("acquire", Outcome::Ok) => {
+                    let intervals = held.entry(operation.key).or_default();
+                    holders.insert(holder, intervals.len());
+                    intervals.push((operation.invoked_ns, u64::MAX));
+                }
+                ("release", _) => {
+                    if let Some((index, all)) = holders.remove(&holder).zip(held.get_mut(&holder.0))
+                    {
+                        all[index].1 = operation.returned_ns().unwrap_or(operation.invoked_ns);
+                    }
+                }
+                _ => {}
+            }
+        }
+        HeldLocks(held)
+    }
+
+    /// Whether this is an acquisition that reached the store and failed while the lock was held.
+    fn explain_failure(&self, history: &History, operation: &Operation) -> bool {
+        if history.function(operation) != "acquire"
+            || history.error_kind(operation) == Some("unreachable")
+        {
+            return false;
+        }
+        let intervals = self.0.get(&operation.key).map_or(&[][..], Vec::as_slice);
+        let returned_ns = operation.returned_ns().unwrap_or(operation.invoked_ns);
+        let n_begun = intervals.partition_point(|(began_ns, _)| *began_ns <= returned_ns);
+        intervals[..n_begun].last().is_some_and(|(_, ended_ns)| *ended_ns >= operation.invoked_ns)
+    }
+}
+
+#[cfg(test)]
+mod tests;

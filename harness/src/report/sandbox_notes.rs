@@ -1,0 +1,25 @@
+//! Notes on properties of the sandbox that may explain a verdict.
+
+use squall_checker::history::History;
+use squall_checker::verdict::Verdict;
+
+use super::evidence::Evidence;
+use super::hints::has_cluster_file;
+use super::losses;
+
+const UNICAST_ONLY: &str = "nodes reach each other by IPv4 unicast only, without multicast, broadcast \
+    or IPv6; if the store finds its peers in one of those ways, give it `$PEERS` instead";
+
+/// The notes for a history with this verdict.
+pub(super) fn of(history: &History, evidence: &Evidence, verdict: Verdict) -> Vec<String> {
+    let header = history.header.as_ref();
+    let has_peers = has_cluster_file(header) && header.is_some_and(|it| it.nodes.len() > 1);
+    match verdict {
+        Verdict::Invalid => losses::of_scratch(&evidence.losses),
+        // The cluster did not start.
+        Verdict::HarnessError if has_peers && history.operations.is_empty() => {
+            vec![UNICAST_ONLY.into()]
+        }
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,52 @@
+//! What power failures take from nodes, and the flush that limits it.
+
+use anyhow::{Context, Result};
+use squall_nemeses::disk::LostFile;
+use squall_nemeses::disk::probe::Probe;
+
+use super::Cluster;
+use crate::codec;
+use crate::report::losses::{FILES_MAX, FileLoss, POWER_LOSS, PowerLoss};
+use crate::sandbox::scratch;
+
+impl Cluster {
+    /// After the power of a node's disk was cut: empties its `/tmp` and `/dev/shm`, and records the files
+    /// that lost data.
+    ///
+    /// # Errors
+    /// If a file cannot be removed.
+    pub(crate) fn finish_power_failure(&self, node: &str) -> Result<()> {
+        let files = self.disk(node).map(|disk| disk.take_lost_files()).unwrap_or_default();
+        let file = |LostFile { path, bytes, age_ms, lost_name, .. }| FileLoss {
+            path,
+            bytes,
+            age_ms,
+            lost_name,
+        };
+        let scratch = scratch::empty(node).context("empty /tmp and /dev/shm")?.into_iter();
+        let scratch = scratch.map(|(path, bytes)| (path.to_string_lossy().into_owned(), bytes));
+        let loss = PowerLoss {
+            node: node.to_owned(),
+            files: files.into_iter().take(FILES_MAX).map(file).collect(),
+            scratch: scratch.take(FILES_MAX).collect(),
+        };
+        if !loss.files.is_empty() || !loss.scratch.is_empty() {
+            self.history.tell(POWER_LOSS.into(), codec::value(&loss));
+        }
+        Ok(())
+    }
+
+    /// Makes everything durable that the running nodes have written to their disks. Blocks.
+    ///
+    /// # Errors
+    /// If a disk fails.
+    pub(crate) fn flush_disks(&self) -> Result<()> {
+        for member in self.nodes() {
+            let target = self.target(&member.id);
+            if let Some((init_pid, disk)) = target.init_pid.zip(self.disk(&member.id)) {
+                Probe::open(&member.id, init_pid, &target.data, disk, 0)?.flush()?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,135 @@
+//! The steps of an examination that kill nodes: a restart of the whole cluster, and a failover.
+
+use std::time::Instant;
+
+use squall_nemeses::patience::Patience;
+use squall_nemeses::process::{Signal, signal};
+use squall_workloads::{Operation, Outcome, Seen};
+
+use super::Result;
+use super::steps::{Bench, PAUSE, SETTLES};
+use crate::systems::Member;
+
+impl Bench<'_> {
+    /// Kills all nodes, starts them again, and reads what was acknowledged before.
+    pub(super) async fn killed(&self) -> Result {
+        let key = "squall-durable";
+        let mut client = self.client(&self.member, "durable");
+        if !matches!(self.write(&mut *client, key, 9).await, Outcome::Ok(_)) {
+            return Result::NotExamined("the write was not acknowledged".into());
+        }
+        drop(client);
+        self.cluster.stop_all().await;
+        let (began, members) = (Instant::now(), self.cluster.members());
+        for member in members {
+            if let Err(error) = self.cluster.start(&member.id).await {
+                return Result::Note(format!("{} does not start again: {error:#}", member.id));
+            }
+        }
+        let limit = Patience::of_all(self.wait);
+        // A node that replays its log may answer with an old value at first.
+        let mut settles = None;
+        let (mut stale, mut error) = (None, String::new());
+        while !limit.is_over() && !settles.as_ref().is_some_and(Patience::is_over) {
+            for member in members {
+                let mut client = self.client(member, "after");
+                match self.ask(&mut *client, &Operation::read(key)).await {
+                    Outcome::Ok(Seen::Number(9)) => {
+                        let _ = self.times.returns.set(began.elapsed()); // Once in a run.
+                        return Result::Fine;
+                    }
+                    Outcome::Ok(seen) => {
+                        stale = Some(format!("{} answers {seen:?}", member.id));
+                        settles.get_or_insert_with(|| Patience::of_all(SETTLES * 3));
+                    }
+                    Outcome::Failed(note) | Outcome::Unknown(note) => error = note.to_string(),
+                }
+            }
+            if members.iter().all(|member| !self.cluster.is_running(&member.id)) {
+                let node = &self.member.id;
+                let end = self.cluster.how_it_ended(node);
+                return Result::NotExamined(format!("{node} does not start again: {end}"));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        match stale {
+            Some(stale) => Result::Note(format!(
+                "9 was acknowledged, and {stale}: does the store write to its own folder, where `run` begins?"
+            )),
+            None => Result::NotExamined(format!("no node served again {}: {error}", self.within())),
+        }
+    }
+
+    /// Kills the leader, and waits until another node leads and takes a write. `None` if the file names
+    /// no leader, or the cluster is too small for a failover. `is_declared` says that the file has
+    /// `takes_over`.
+    pub(super) async fn successor(&self, is_declared: bool) -> Option<Result> {
+        let members = self.cluster.members();
+        if !self.has_leaders || members.len() < if is_declared { 2 } else { 3 } {
+            return None;
+        }
+        let Some(leader) = self.await_leader(None).await else {
+            return Some(Result::NotExamined(format!("no node led {}", self.within())));
+        };
+        self.cluster.expect_exit(&leader.id);
+        let began = Instant::now();
+        if let Some(Err(error)) =
+            self.cluster.target(&leader.id).init_pid.map(|pid| signal(pid, Signal::Kill))
+        {
+            return Some(Result::NotExamined(error.to_string()));
+        }
+        let Some(successor) = self.await_leader(Some(leader)).await else {
+            let why = format!("{} was killed, and no other node led {}", leader.id, self.within());
+            return Some(match is_declared {
+                true => Result::NotExamined(why),
+                false => Result::NotObserved(format!(
+                    "{why}. Without `takes_over`, runs may test no failover"
+                )),
+            });
+        };
+        let (limit, write) = (Patience::of_all(self.wait), Operation::write("squall-successor", 4));
+        // Where the leader serves no clients, they write through another node.
+        let serves =
+            |member: &&Member| self.cluster.system().serves_clients(member) && *member != leader;
+        let writer = std::iter::once(successor).chain(members).find(serves).unwrap_or(successor);
+        while !limit.is_over() && self.cluster.is_running(&writer.id) {
+            let mut client = self.client(writer, "successor");
+            if matches!(self.ask(&mut *client, &write).await, Outcome::Ok(_)) {
+                let _ = self.times.takes_over.set(began.elapsed()); // A run kills one leader.
+                return Some(Result::Fine);
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        Some(Result::NotExamined(format!(
+            "{} leads, but took no write {}",
+            successor.id,
+            self.within()
+        )))
+    }
+
+    /// Waits until a running node other than `except` leads.
+    async fn await_leader(&self, except: Option<&Member>) -> Option<&Member> {
+        let limit = Patience::of_all(self.wait);
+        loop {
+            let is_candidate =
+                |it: &&Member| Some(*it) != except && self.cluster.is_running(&it.id);
+            let candidates: Vec<&Member> =
+                self.cluster.members().iter().filter(is_candidate).collect();
+            for member in &candidates {
+                if matches!(self.cluster.system().is_leader(member).await, Ok(Some(true))) {
+                    return Some(member);
+                }
+            }
+            if candidates.is_empty() || limit.is_over() {
+                return None;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// `within 45 s; …`, with the way to wait longer.
+    fn within(&self) -> String {
+        let seconds = self.wait.as_secs();
+        format!("within {seconds} s (`--wait {}s` waits longer)", seconds.max(1) * 3)
+    }
+}

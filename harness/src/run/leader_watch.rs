@@ -1,0 +1,62 @@
+//! Records which nodes claim to lead, so that the checker can count leader changes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+use squall_checker::judge::account::{LEADER_CLAIM, LEADER_WATCH};
+use squall_nemeses::Capability;
+use tokio::task::JoinSet;
+
+use super::record::RecorderHandle;
+use crate::plan::Plan;
+use crate::systems::{Member, System};
+
+/// Pause between two questions to a node. A shorter leadership can go unnoticed.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Asks every node whether it leads, until it is dropped.
+pub(super) struct LeaderWatch {
+    _tasks: JoinSet<()>,
+}
+
+impl LeaderWatch {
+    /// Starts to watch; `None` if the system has no leaders.
+    pub(super) fn start(
+        plan: &Plan,
+        system: &Arc<dyn System>,
+        nodes: &[Member],
+        is_running: impl Fn(&str) -> bool + Clone + Send + 'static,
+        history: &RecorderHandle,
+    ) -> Option<LeaderWatch> {
+        if !plan.system.capabilities().contains(&Capability::Leader) {
+            return None;
+        }
+        let settings = plan.system.settings();
+        let takes_over_ms = settings.rhythm().map(|it| it.takes_over_ms).filter(|ms| *ms > 0);
+        let watch = json!({ "takes_over_ms": takes_over_ms, "described": settings.is_described() });
+        history.tell(LEADER_WATCH.into(), watch);
+        let mut tasks = JoinSet::new();
+        for node in nodes {
+            let (system, is_running) = (Arc::clone(system), is_running.clone());
+            tasks.spawn(watch_node(system, node.clone(), is_running, history.clone()));
+        }
+        Some(LeaderWatch { _tasks: tasks })
+    }
+}
+
+async fn watch_node(
+    system: Arc<dyn System>,
+    node: Member,
+    is_running: impl Fn(&str) -> bool,
+    history: RecorderHandle,
+) {
+    let mut recorded = None;
+    loop {
+        let leads = is_running(&node.id) && matches!(system.is_leader(&node).await, Ok(Some(true)));
+        if recorded.replace(leads) != Some(leads) {
+            history.tell(LEADER_CLAIM.into(), json!({ "node": node.id, "leads": leads }));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}

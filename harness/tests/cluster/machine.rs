@@ -1,0 +1,97 @@
+//! The sandbox behaves like a real machine: what a kill keeps, what a disk can do, and what a moved clock
+//! does to waits.
+
+use serde_json::json;
+
+use crate::common::{disks_or_skip, sandbox_or_skip};
+use crate::quirky::{STORE, describe, log, run, run_changed, verdict};
+
+const KILL: &str = "--nodes 1 --time 4s --faults kill --seed 5";
+const POWER: &str = "--nodes 1 --time 4s --faults power --seed 5";
+
+#[test]
+fn a_kill_keeps_tmp_and_shm_and_the_restarted_node_has_new_process_ids() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    describe(&squall, &format!("{STORE} folder=/tmp/store pid-file"), "");
+    run(&squall, KILL, 0);
+    assert!(log(&squall).contains("found a stale lock"));
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_power_failure_empties_tmp_and_shm_and_a_violation_names_their_files() {
+    let Some(squall) = disks_or_skip() else { return };
+    describe(&squall, &format!("{STORE} folder=/tmp/store pid-file"), "");
+    let said = run(&squall, POWER, 1);
+    assert!(said.contains("`/dev/shm/pid`") && said.contains("`/tmp/store/k"), "{said}");
+    assert!(!log(&squall).contains("found a stale lock"));
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn the_disk_hides_its_probe_and_has_extended_attributes_and_unnamed_files() {
+    let Some(squall) = disks_or_skip() else { return };
+    describe(&squall, &format!("{STORE} strict xattr tmpfile"), "");
+    run(&squall, POWER, 0);
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_lost_file_is_named_and_a_flush_after_setup_keeps_it() {
+    let Some(squall) = disks_or_skip() else { return };
+    describe(&squall, &format!("{STORE} unsynced-identity"), "");
+    let said = run(&squall, POWER, 1);
+    assert!(said.contains("n1 lost 36 bytes of `identity`, written"), "{said}");
+    assert!(said.contains("AssertionError: the identity is damaged"), "{said}");
+    assert!(verdict(&squall)["power_losses"][0]["files"][0]["age_ms"].as_u64() > Some(500));
+    run(&squall, &format!("{POWER} --flush-after-setup"), 0);
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_synchronous_write_tears_and_fails_like_a_write_and_a_sync() {
+    let Some(squall) = disks_or_skip() else { return };
+    for how in ["open", "call"] {
+        describe(&squall, &format!("{STORE} in-place={how}"), "");
+        let torn = "--nodes 1 --faults torn --fault-every 1500ms --fault-for 100ms --time 12s --reads 10 --seed 3";
+        assert!(run(&squall, torn, 1).contains("is torn"), "{how}");
+    }
+    crate::quirky::call(&squall, "run", "--nodes 1 --faults fsync --time 4s --rate 200 --seed 3");
+    assert!(log(&squall).contains("Input/output error"), "{}", log(&squall));
+}
+
+/// A plan in which the clock jumps by so much for 2 s, with or without a disk of Squall's.
+fn jump(offset_ms: i64, with_disk: bool) -> impl FnOnce(&mut serde_json::Value) {
+    move |plan| {
+        let clock = json!({"clock": {"target": {"node": "n1"}, "shape": {"jump": {"offset_ms": offset_ms}}}});
+        let power = json!({"power": {"hits": {"one": {"node": "n1"}}}});
+        let faults = [(1_500, 2_000, clock), (3_700, 100, power)]
+            .into_iter()
+            .take(1 + usize::from(with_disk));
+        let injection = |(id, (at_ms, for_ms, fault))| json!({"id": id, "at_ms": at_ms, "for_ms": for_ms, "fault": fault});
+        plan["schedule"] = faults.enumerate().map(injection).collect();
+    }
+}
+
+const CLOCK: &str = "--nodes 1 --time 5s --faults clock --seed 1 --reads 90";
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_wait_until_a_time_of_the_moved_clock_lasts_as_long_as_asked() {
+    let Some(squall) = disks_or_skip() else { return };
+    describe(&squall, &format!("{STORE} waits=semaphore,condition,sleep"), "");
+    for (offset_ms, with_disk) in [(3_600_000, false), (-3_600_000, false), (3_600_000, true)] {
+        run_changed(&squall, CLOCK, 0, jump(offset_ms, with_disk));
+        // One wait may span the jump, and one its heal.
+        assert!(log(&squall).matches("a wait ended").count() <= 2, "{}", log(&squall));
+    }
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
+fn a_deadline_that_cannot_be_moved_is_reported() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    describe(&squall, &format!("{STORE} waits=timer"), "");
+    let said = run_changed(&squall, CLOCK, 0, jump(3_600_000, false));
+    assert!(said.contains("do not move the wall-clock deadlines of timerfd_settime"), "{said}");
+}

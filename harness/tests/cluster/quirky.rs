@@ -1,0 +1,64 @@
+//! Runs of `tests/data/quirky_store.py`, a store with one quirk for each test.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::common::{Said, Squall, exit_code, require_python};
+
+/// The command that starts the store; quirks follow.
+pub(crate) const STORE: &str = "exec python3 $FILES/store.py $IP";
+
+/// Writes `store.toml` with this `run` and these further fields.
+pub(crate) fn describe(squall: &Squall, run: &str, fields: &str) {
+    require_python();
+    fs::write(squall.folder().join("store.py"), include_str!("../data/quirky_store.py"))
+        .expect("a file of the test");
+    let http = "[http]\nread = 'GET /$KEY'\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\nfailed = [503]\n";
+    let file = format!("port = 8080\nrun = {run:?}\n{fields}\n{http}");
+    fs::write(squall.folder().join("store.toml"), file).expect("a file of the test");
+}
+
+/// Runs `squall VERB store.toml OPTIONS`.
+pub(crate) fn call(squall: &Squall, verb: &str, options: &str) -> Said {
+    let words: Vec<&str> = [verb, "store.toml"].into_iter().chain(options.split(' ')).collect();
+    squall.run(&words)
+}
+
+/// Runs the store, expects an exit code, and returns all that was printed as one line.
+pub(crate) fn run(squall: &Squall, options: &str, code: i32) -> String {
+    expect(&call(squall, "run", &format!("--rate 200 {options}")), code)
+}
+
+/// Expects an exit code, and returns all that was printed as one line.
+pub(crate) fn expect(said: &Said, code: i32) -> String {
+    assert_eq!(exit_code(said), code, "{}", said.text());
+    said.text().split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Runs the plan of these options after changing it.
+pub(crate) fn run_changed(
+    squall: &Squall,
+    options: &str,
+    code: i32,
+    change: impl FnOnce(&mut Value),
+) -> String {
+    let plan = call(squall, "plan", &format!("--rate 200 {options}"));
+    let mut plan: Value = serde_json::from_str(&plan.stdout).expect("a plan");
+    change(&mut plan);
+    fs::write(squall.folder().join("plan.json"), plan.to_string()).expect("a file of the test");
+    expect(&squall.run(&["run", "--plan", "plan.json"]), code)
+}
+
+/// `verdict.json` of the last run.
+pub(crate) fn verdict(squall: &Squall) -> Value {
+    serde_json::from_slice(
+        &fs::read(squall.latest().join("verdict.json")).expect("a file of the test"),
+    )
+    .expect("a file of the test")
+}
+
+/// The log of n1 in the last run.
+pub(crate) fn log(squall: &Squall) -> String {
+    fs::read_to_string(squall.latest().join("nodes/n1/log.txt")).expect("a file of the test")
+}
