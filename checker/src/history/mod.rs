@@ -36,6 +36,7 @@ mod chunks;
 mod cursor;
 pub mod error;
 pub mod event;
+pub(crate) mod extra_fields;
 mod fast_line;
 pub mod feeds;
 pub mod formats;

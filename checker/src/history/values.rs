@@ -13,6 +13,8 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
 
+use super::extra_fields::ExtraFields;
+
 /// A value: equal ids of one history are equal values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ValueId(i64);
@@ -100,6 +102,8 @@ pub struct ValueTable {
     texts: FxHashMap<Arc<str>, usize>,
     /// Never iterated either.
     pairs: FxHashMap<(ValueId, ValueId), usize>,
+    /// Stored here because the released `History` cannot gain a member.
+    pub(super) extra_fields: Option<Arc<ExtraFields>>,
 }
 
 /// A value that is stored.
