@@ -4,9 +4,14 @@
 //! They are stored by the line of the file, because lines stay the same when operations are
 //! filtered or sorted. Most histories have none and pay nothing for them.
 
+use std::fmt;
 use std::sync::Arc;
 
+use serde::de::{Deserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
+
 use super::History;
+use super::line::Text;
 use super::names::Names;
 use super::operation::Operation;
 
@@ -18,6 +23,9 @@ pub(crate) struct ExtraFields {
     texts: String,
     /// Sorted by line.
     entries: Vec<Entry>,
+    /// The lines on which an operation ended with an unknown outcome, and their times. An
+    /// [`Operation`] of unknown outcome has no end, but its error may turn out to be an answer.
+    info_times: Vec<(u64, u64)>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -41,11 +49,33 @@ impl ExtraFields {
         self.entries.insert(index, entry);
     }
 
+    /// Records when the operation that ends on this line got its error.
+    pub(super) fn push_info_time(&mut self, line: u64, time_ns: u64) {
+        self.info_times.push((line, time_ns));
+    }
+
+    /// The names of all fields, in the order of their first appearance.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.names.iter()
+    }
+
+    /// The lines and times of the ends with an unknown outcome.
+    pub(super) fn info_times(&self) -> &[(u64, u64)] {
+        &self.info_times
+    }
+
     fn of_line(&self, line: u64) -> impl Iterator<Item = (&str, &str)> {
         let first = self.entries.partition_point(|entry| entry.line < line);
         self.entries[first..].iter().take_while(move |entry| entry.line == line).map(|entry| {
             (self.names.get(entry.name).unwrap_or_default(), &self.texts[entry.start..entry.end])
         })
+    }
+
+    /// The fields of an operation's invocation, then those of its completion.
+    pub(crate) fn of_operation(&self, operation: &Operation) -> impl Iterator<Item = (&str, &str)> {
+        let completion = operation.complete_line().filter(|line| *line != operation.invoke_line());
+        let lines = std::iter::once(operation.invoke_line()).chain(completion);
+        lines.flat_map(|line| self.of_line(line))
     }
 }
 
@@ -53,10 +83,12 @@ impl History {
     /// The fields of an operation that are not among its members, as names and JSON texts: first
     /// those of its invocation, then those of its completion.
     pub fn extra_fields(&self, operation: &Operation) -> impl Iterator<Item = (&str, &str)> {
-        let completion = operation.complete_line().filter(|line| *line != operation.invoke_line());
-        let lines = std::iter::once(operation.invoke_line()).chain(completion);
-        let fields = self.values.extra_fields.as_deref();
-        lines.flat_map(move |line| fields.into_iter().flat_map(move |it| it.of_line(line)))
+        self.values
+            .extra_fields
+            .as_deref()
+            .map(|it| it.of_operation(operation))
+            .into_iter()
+            .flatten()
     }
 
     /// The JSON text of one such field. The completion's value overrides the invocation's.
@@ -66,6 +98,57 @@ impl History {
 
     /// Attaches the extra fields of the file that this history was read from.
     pub(crate) fn set_extra_fields(&mut self, fields: ExtraFields) {
-        self.values.extra_fields = (!fields.entries.is_empty()).then(|| Arc::new(fields));
+        let is_empty = fields.entries.is_empty() && fields.info_times.is_empty();
+        self.values.extra_fields = (!is_empty).then(|| Arc::new(fields));
     }
+
+    /// The table of extra fields, for a reader that fills it.
+    pub(super) fn extra_fields_mut(&mut self) -> &mut ExtraFields {
+        Arc::make_mut(self.values.extra_fields.get_or_insert_default())
+    }
+
+    /// The table of extra fields, shared so that the history can be changed while it is read.
+    pub(crate) fn extra_field_table(&self) -> Arc<ExtraFields> {
+        self.values.extra_fields.clone().unwrap_or_default()
+    }
+}
+
+/// The fields of a JSON object in their order, with their values as they are written.
+///
+/// # Errors
+/// If the text is not one object.
+pub(super) fn object_fields(json: &[u8]) -> serde_json::Result<Vec<(Text<'_>, &RawValue)>> {
+    struct InOrder;
+    impl<'de> Visitor<'de> for InOrder {
+        type Value = Vec<(Text<'de>, &'de RawValue)>;
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("an object")
+        }
+        fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+            let mut fields = Vec::new();
+            while let Some(field) = map.next_entry()? {
+                fields.push(field);
+            }
+            Ok(fields)
+        }
+    }
+    let mut deserializer = serde_json::Deserializer::from_slice(json);
+    let fields = deserializer.deserialize_map(InOrder)?;
+    deserializer.end()?;
+    Ok(fields)
+}
+
+/// The fields of a JSON line other than the `known` ones, of which it has at least `n_known`.
+/// Counting the colons spares most lines a second parse.
+pub(super) fn other_fields<'a>(
+    line: &'a [u8],
+    known: &[&str],
+    n_known: usize,
+) -> Vec<(Text<'a>, &'a RawValue)> {
+    if memchr::memchr_iter(b':', line).count() <= n_known {
+        return Vec::new();
+    }
+    let mut fields = object_fields(line).unwrap_or_default();
+    fields.retain(|(name, _)| !known.contains(&name.as_str()));
+    fields
 }

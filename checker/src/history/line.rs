@@ -12,9 +12,11 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::event::{Event, EventType, Process};
+use super::operation::MISMATCH;
 use super::values::ValueId;
+use super::vocabulary::Term;
 
-/// The fields that the judge needs of an operation's line. Unknown fields are passed over.
+/// The fields that the judge needs of an operation's line. Other fields are skipped.
 #[derive(Debug, Deserialize)]
 pub(super) struct Line<'a> {
     pub(super) time: u64,
@@ -36,6 +38,10 @@ pub(super) struct Line<'a> {
     #[serde(borrow, default, deserialize_with = "error_text")]
     pub(super) error: Option<&'a str>,
 }
+
+/// The fields of a line of Squall's format.
+pub(super) const EVENT_FIELDS: [&str; 9] =
+    ["index", "time", "type", "process", "f", "key", "value", "node", "error"];
 
 /// The function of an operation that names none.
 pub(super) const UNNAMED: &str = "nil";
@@ -178,15 +184,28 @@ impl<'a> ErrorNote<'a> {
         struct Fields<'a> {
             #[serde(borrow, default)]
             kind: Option<Text<'a>>,
+            #[serde(borrow, default, alias = "Code")]
+            code: Option<&'a RawValue>,
             #[serde(borrow, default, deserialize_with = "present")]
             seen: Option<Json<'a>>,
         }
-        if let Ok(Fields { kind, seen }) = serde_json::from_str(error) {
+        if error.starts_with('{')
+            && let Ok(Fields { kind, code, seen }) = serde_json::from_str(error)
+        {
+            // The SDKs of object stores call it the error's code.
+            let code = code.and_then(|code| serde_json::from_str::<Text<'_>>(code.get()).ok());
+            let kind = kind.or(code.filter(|code| Term::from_answer(code.as_str()).is_some()));
             return ErrorNote { kind: kind.map(|kind| kind.0), seen };
         }
-        ErrorNote {
-            kind: serde_json::from_str::<Text<'_>>(error).ok().map(|text| text.0),
-            seen: None,
-        }
+        // Jepsen writes `["mismatch", 5]` and `["timeout", "details"]`.
+        let items = serde_json::from_str::<Vec<&RawValue>>(error).unwrap_or_default();
+        let kind = items.first().map_or(error, |first| first.get());
+        let kind = serde_json::from_str::<Text<'_>>(kind).ok().map(|text| text.0);
+        let kind = kind.map(|kind| match kind.strip_prefix(':') {
+            Some(keyword) => keyword.to_owned().into(),
+            None => kind,
+        });
+        let is_mismatch = kind.as_deref() == Some(MISMATCH) && items.len() == 2;
+        ErrorNote { kind, seen: is_mismatch.then(|| Json::Text(items[1].get())) }
     }
 }

@@ -56,6 +56,11 @@ impl Header {
     pub fn is_of_run(&self) -> bool {
         !self.nodes.is_empty() || !self.requested.is_empty()
     }
+
+    /// Whether Squall wrote it.
+    pub(crate) fn is_recorded(&self) -> bool {
+        self.is_of_run() || !self.run.is_empty()
+    }
 }
 
 /// The field of a header that lists kinds of faults which the system, with its settings, does not

@@ -54,6 +54,7 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 pub mod values;
+pub(crate) mod vocabulary;
 pub mod write;
 
 /// A whole history. Names and values of the operations are numbers; the methods give them back.
@@ -203,6 +204,12 @@ impl History {
         let lines =
             self.marks.iter().filter(move |mark| mark.event.f == f && mark.is_by("harness"));
         lines.map(|mark| &mark.event)
+    }
+
+    /// Whether Squall recorded it. Any other history is normalised when it is read, with or without
+    /// a header.
+    pub(crate) fn is_recorded(&self) -> bool {
+        self.header.as_ref().is_some_and(Header::is_recorded)
     }
 
     /// The key an operation acts on.

@@ -271,7 +271,12 @@ fn complete(
                 operation.observed = value(history, error.seen)?;
             }
         }
-        EventType::Invoke | EventType::Info => operation.outcome = Outcome::Unknown,
+        EventType::Invoke | EventType::Info => {
+            operation.outcome = Outcome::Unknown;
+            if values_are_raw {
+                history.extra_fields_mut().push_info_time(number, line.time);
+            }
+        }
     }
     history.operations[place] = operation;
     Ok(())

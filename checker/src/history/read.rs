@@ -13,10 +13,13 @@ use serde::de::IgnoredAny;
 use super::chunks::{self, Chunking, LineReader};
 use super::error::{ReadError, ReadErrorKind};
 use super::event::{Event, EventType};
+use super::extra_fields::other_fields;
 use super::fast_line::FastLine;
-use super::line::{Actor, Line};
+use super::line::{Actor, EVENT_FIELDS, ErrorNote, Json, Line, UNNAMED};
 use super::mark::Header;
 use super::pairing::Pairing;
+use super::values::ValueId;
+use super::vocabulary::{Term, reports_absence};
 use super::{CutLine, History, Mark};
 use crate::escape::visible;
 
@@ -177,9 +180,36 @@ impl Reader {
             }
             .into());
         }
+        if header.is_recorded() {
+            self.pairing = Pairing::default();
+        }
         self.history.header = Some(header);
-        self.pairing = Pairing::default();
         Ok(())
+    }
+
+    /// Stores the other fields of a foreign line. A line that reports an absent key needs no value.
+    fn keep_extra_fields(&mut self, text: &[u8], line: &mut Line<'_>) {
+        let optional = [
+            line.f.as_str() != UNNAMED,
+            line.key.is_some(),
+            line.value.is_some(),
+            line.node.is_some(),
+            line.error.is_some(),
+            text.starts_with(b"{\"index\":"),
+        ];
+        let n_known = 3 + optional.into_iter().filter(|is_present| *is_present).count();
+        let mut is_absent = false;
+        for (name, value) in other_fields(text, &EVENT_FIELDS, n_known) {
+            is_absent |= reports_absence(name.as_str(), value.get());
+            let number = self.history.lines;
+            self.history.extra_fields_mut().push(number, name.as_str(), value.get());
+        }
+        if line.value.is_none() && line.kind == EventType::Ok {
+            let error = line.error.and_then(|error| ErrorNote::of(error).kind);
+            if is_absent || error.is_some_and(|it| Term::from_answer(&it) == Some(Term::Absent)) {
+                line.value = Some(Json::Known(ValueId::NULL));
+            }
+        }
     }
 
     fn take_event(&mut self, text: &[u8]) -> Result<(), Fault> {
@@ -195,7 +225,7 @@ impl Reader {
         if self.history.feeds.take(text, number).map_err(|error| Fault::of_json(&error, text))? {
             return Ok(());
         }
-        let line: Line<'_> =
+        let mut line: Line<'_> =
             serde_json::from_slice(text).map_err(|error| Fault::of_json(&error, text))?;
         let process = match &line.process {
             Actor::Client(process) => Some(*process).filter(|&process| {
@@ -204,7 +234,12 @@ impl Reader {
             Actor::Named(name) => self.pairing.process_of(name, line.kind),
         };
         match process {
-            Some(process) => Ok(self.pairing.take(&mut self.history, process, &line, number)?),
+            Some(process) => {
+                if !self.history.is_recorded() {
+                    self.keep_extra_fields(text, &mut line);
+                }
+                Ok(self.pairing.take(&mut self.history, process, &line, number)?)
+            }
             None => {
                 let event: Event =
                     serde_json::from_slice(text).map_err(|error| Fault::of_json(&error, text))?;

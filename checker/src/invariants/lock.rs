@@ -70,7 +70,7 @@ fn holds(object: &Object<'_>) -> Vec<Hold> {
     for acts in by_process.values_mut() {
         acts.light_sort_by_key(|act| act.began_ns);
         for (act, next) in acts.iter().zip(acts.iter().skip(1)) {
-            let is_proved = object.history.header.is_some() || next.f == "release" && next.is_ok();
+            let is_proved = object.history.is_recorded() || next.f == "release" && next.is_ok();
             if act.f != "acquire" || !act.is_ok() || !is_proved {
                 continue;
             }

@@ -55,7 +55,7 @@ fn takes_out(transfer: &Value) -> bool {
 
 /// For a file without a recorded run: what it does not prove, although it may be valid.
 pub(super) fn unobserved(history: &History) -> Vec<String> {
-    if history.header.is_some() {
+    if history.is_recorded() {
         return Vec::new();
     }
     unobserved_keys(history).into_iter().chain(fruitless::faults(history)).collect()

@@ -101,6 +101,7 @@ pub(super) fn judge_and_print(
 ) -> Result<u8> {
     // Only a page and a proof show what the operations did.
     let is_outlined = input.folder().is_none() && wishes.report.is_none() && wishes.proof.is_none();
+    let reading = &HistoryArgs { model: judging.model, ..reading.clone() };
     let contents = history_file::contents(&input.history(), reading, |file| {
         is_outlined && has_levels(file, judging.model)
     })?;

@@ -12,6 +12,7 @@ use squall_checker::history::formats::{
     self, Chunking, EdnValue, FieldNames, Format, Independent, Interpretations, Order, ReadOptions,
     Spellings, TransactionFile,
 };
+use squall_checker::model::ModelChoice;
 
 use self::source::{Bytes, Source};
 use crate::exit::usage;
@@ -52,6 +53,10 @@ pub(crate) struct HistoryArgs {
 
     #[command(flatten)]
     pub(crate) meaning: MeaningArgs,
+
+    /// The model that the user named, which decides what ambiguous names mean.
+    #[arg(skip)]
+    pub(crate) model: Option<ModelChoice>,
 }
 
 /// What a foreign history cannot say about itself.
@@ -78,6 +83,11 @@ pub(crate) struct MeaningArgs {
     /// Whether `1`, `1.0`, `"1"` and `[1]` are one value [default: both are tried]
     #[arg(long, value_name = "exact|alike", value_enum)]
     values: Option<Numbers>,
+
+    /// Refuses a file that has anything Squall does not understand and `--fields ignore=…` does not
+    /// name, or that can be read in more than one way
+    #[arg(long)]
+    strict: bool,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -110,13 +120,23 @@ enum Tuples {
 impl HistoryArgs {
     /// Whether the user left all of it open; a store that begins with nothing may be named.
     pub(crate) fn is_usual(&self) -> bool {
-        let MeaningArgs { independent, init, order, fields, values } = &self.meaning;
+        let MeaningArgs { independent, init, order, fields, values, strict } = &self.meaning;
         self.format.is_none()
+            && !strict
             && fields.iter().all(FieldNames::is_empty)
             && values.is_none()
             && order.is_none()
             && matches!(independent, Tuples::Auto)
             && (init.is_none() || self.begins_empty())
+    }
+
+    /// What the user says about the names in the file.
+    fn field_names(&self) -> FieldNames {
+        // An option that was proposed may stand behind those that were typed before.
+        let names =
+            self.meaning.fields.iter().cloned().fold(FieldNames::default(), FieldNames::and);
+        let names = self.model.into_iter().fold(names, FieldNames::for_model);
+        if self.meaning.strict { names.strict() } else { names }
     }
 
     /// Whether the user said what the store held before the first operation.
@@ -257,8 +277,7 @@ fn understand_bytes(source: Bytes, path: &Path, args: &HistoryArgs) -> Result<In
             Tuples::Auto => Independent::Auto,
         },
         initial: args.meaning.init.clone(),
-        // An option that was proposed may stand behind those that were typed before.
-        fields: args.meaning.fields.iter().cloned().fold(FieldNames::default(), FieldNames::and),
+        fields: args.field_names(),
         values: args.meaning.values.map(|values| match values {
             Numbers::Exact => Spellings::Exact,
             Numbers::Alike => Spellings::Alike,

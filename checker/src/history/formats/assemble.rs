@@ -21,12 +21,15 @@ use super::edn::usual::Usual;
 use super::entry::Entry;
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::event::{Event, EventType, Process};
+use crate::history::extra_fields::ExtraFields;
+use crate::history::feeds::Feeds;
 use crate::history::line::{Actor, Json, Line, Text};
 use crate::history::moments::{Moments, STEP_NS};
 use crate::history::names::Names;
 use crate::history::operation::{MISMATCH, UNSAID};
 use crate::history::pairing::{ACTORS, Pairing};
 use crate::history::values::{DEPTH_MAX, ValueId, ValueTable};
+use crate::history::vocabulary::reports_absence;
 use crate::history::{History, Mark};
 use crate::sorting::LightSort as _;
 
@@ -83,6 +86,9 @@ pub(super) struct Assembly {
     marks: Vec<Event>,
     /// Names that have invoked something.
     clients: FxHashSet<usize>,
+    feeds: Feeds,
+    /// The other fields of clients' entries: the entry's number, the name, and the JSON text.
+    extra: Vec<(u32, String, String)>,
 }
 
 impl Assembly {
@@ -95,6 +101,8 @@ impl Assembly {
             errors: Names::default(),
             marks: Vec::new(),
             clients: FxHashSet::default(),
+            feeds: Feeds::default(),
+            extra: Vec::new(),
         }
     }
 
@@ -115,9 +123,11 @@ impl Assembly {
         };
         let small = |number: u64| u32::try_from(number).map_err(|_| too_many());
         let says_nothing = matches!(entry.kind, EventType::Fail | EventType::Info);
+        let is_absent = |(name, value): &(String, Form)| reports_absence(name, &json_of(value));
         let value = match &entry.value {
             // What is not `ok` has seen nothing.
             _ if says_nothing => ValueId::NULL,
+            _ if !entry.has_value && entry.extra.iter().any(is_absent) => ValueId::NULL,
             _ if !entry.has_value => ValueId::NONE,
             value => intern(&mut self.values, value).map_err(at_entry)?,
         };
@@ -153,6 +163,14 @@ impl Assembly {
         let is_of_client = entry.kind != EventType::Info
             && self.clients.contains(&(process as usize))
             && !is_actor(&entry.process);
+        if !is_named || self.clients.contains(&(process as usize)) && !is_actor(&entry.process) {
+            let is_kept = |(name, value): &&(String, Form)| {
+                name != "key" || matches!(value, Form::Vector(_) | Form::List(_))
+            };
+            let fields = entry.extra.iter().filter(is_kept);
+            self.extra
+                .extend(fields.map(|(name, value)| (step.place, name.clone(), json_of(value))));
+        }
         if is_named && !is_of_client {
             step.mark = self.marks.len() as u32;
             self.marks.push(mark(entry));
@@ -202,6 +220,35 @@ impl Assembly {
         Ok(Some(length))
     }
 
+    /// Takes a line of a change feed, as JSON.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    pub(super) fn take_feed(&mut self, json: &str, line: u64) -> Result<(), ReadError> {
+        self.feeds.take(json.as_bytes(), line).map(drop).map_err(|error| {
+            let kind = ReadErrorKind::Operation(error.to_string());
+            ReadError { line, column: None, operation: None, kind }
+        })
+    }
+
+    /// The extra fields by their lines. Entries that share a line get one each, so that the fields of
+    /// one operation never count for another.
+    fn extra_fields(&mut self) -> ExtraFields {
+        let mut fields = ExtraFields::default();
+        if self.extra.is_empty() {
+            return fields;
+        }
+        let mut last = 0_u32;
+        for step in &mut self.steps {
+            last = step.line.max(last.saturating_add(1));
+            step.line = last;
+        }
+        for (entry, name, json) in std::mem::take(&mut self.extra) {
+            fields.push(self.steps[entry as usize].line.into(), &name, &json);
+        }
+        fields
+    }
+
     fn name(&mut self, name: Option<&str>) -> u32 {
         name.map_or(NONE, |name| self.names.intern(name) as u32)
     }
@@ -226,9 +273,11 @@ impl Assembly {
     /// With line, column and operation, if indices are partial or stand twice, or the entries
     /// contradict each other.
     pub(super) fn finish(mut self, lines: u64) -> Result<History, ReadError> {
+        let extra_fields = self.extra_fields();
         put_in_order(&mut self.steps)?;
-        let mut history =
-            History { lines, values: std::mem::take(&mut self.values), ..History::default() };
+        let (values, feeds) = (std::mem::take(&mut self.values), std::mem::take(&mut self.feeds));
+        let mut history = History { lines, values, feeds, ..History::default() };
+        history.set_extra_fields(extra_fields);
         let mut pairing = Pairing::of_raw_values();
         let mut clock = Clock::of(&self.steps);
         for step in std::mem::take(&mut self.steps) {

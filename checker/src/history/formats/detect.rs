@@ -4,6 +4,7 @@ use super::Format;
 use super::jepsen_log;
 use super::text::has_prefix;
 use crate::history::binary::MAGIC;
+use crate::history::feeds::is_feed;
 
 /// The format of a file that begins so. What looks like nothing else is taken for our own, whose
 /// reader says what is wrong.
@@ -100,7 +101,8 @@ fn skip_comments(mut text: &[u8]) -> &[u8] {
 fn json(head: &[u8]) -> Format {
     let begin = contains(head, b"{").then(|| head.iter().position(|&byte| byte == b'{')).flatten();
     let text = &head[begin.unwrap_or_default()..];
-    let line = text.split(|&byte| byte == b'\n').next().unwrap_or_default();
+    let mut lines = text.split(|&byte| byte == b'\n');
+    let line = lines.find(|line| !is_feed(line) && !line.is_empty()).unwrap_or_default();
     if contains(line, b"\"proc\"") && contains(line, b"\"inv\"") {
         Format::OperationLines
     } else if contains(text, b"\"ClientId\"") && contains(text, b"\"Input\"") {

@@ -24,6 +24,6 @@ pub(super) struct Entry {
     pub(super) has_value: bool,
     pub(super) node: Option<Box<str>>,
     pub(super) error: Option<Form>,
-    /// Every other field of an entry that is no operation, as names and values.
+    /// Every other field, as names and values.
     pub(super) extra: Vec<(String, Form)>,
 }

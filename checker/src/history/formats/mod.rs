@@ -23,14 +23,16 @@ mod edn;
 mod entry;
 mod etcd;
 pub mod export;
-mod fields;
 mod foreign;
+mod header;
 mod independent;
 pub mod interpret;
 mod jepsen_log;
 mod keys;
 pub(in crate::history) mod operation_lines;
 mod records;
+mod rename;
+mod route;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -44,8 +46,9 @@ pub use self::independent::Independent;
 use self::interpret::Given;
 pub use self::interpret::{Interpretation, Interpretations, Order, Spellings};
 pub use self::records::FieldNames;
+use self::records::Writing;
 pub(crate) use self::records::is_function;
-use self::records::{Sample, Writing};
+use self::route::Route;
 use self::text::{Findings, Open, Text};
 pub use self::transactions::{TransactionFile, transactions};
 use super::History;
@@ -56,9 +59,6 @@ use super::error::{ReadError, ReadErrorKind};
 /// How much of a file that is not read in chunks is read at once. All of it is touched, however short
 /// the file is.
 const READ_BYTES: usize = 64 << 10;
-
-/// How much of a file tells whether its names are ours.
-const OWN_BYTES: usize = 8 << 10;
 
 /// The formats that can be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -232,38 +232,45 @@ fn read_raw(source: &mut (dyn Read + Send), options: &ReadOptions) -> Result<Raw
     let findings = Findings::default();
     let refused = |kind| ReadError { line: 1, column: None, operation: None, kind };
     let text = Text::open(source, &findings).map_err(|error| refused(error.into()))?;
-    let text = without_line_numbers(text, &findings).map_err(|error| refused(error.into()))?;
+    let mut text = without_line_numbers(text, &findings).map_err(|error| refused(error.into()))?;
+    let header = header::take_foreign(&mut text);
     let text = text.unwrapped(&findings).map_err(|error| refused(error.into()))?;
-    let text = match foreign_names(text, options, &findings).map_err(refused)? {
-        Found::Own(text) => text,
-        Found::Foreign(text, sample, format) => {
+    let route = route::choose(text, &options.fields, options.format, &findings);
+    let (read, format) = match route.map_err(refused)? {
+        Route::Known(text) => {
+            let text = prepared(text, options.format, &findings).map_err(refused)?;
+            let format = options.format.unwrap_or_else(|| detect(&text.head));
+            (read_known(text, format, options, &findings), format)
+        }
+        Route::Records(text, sample, format) => {
             let (source, given) = (text.into_source(), &options.fields);
-            let read = records::read(source, &sample, given, &findings, options.chunking);
-            let open = findings.take_open();
-            let (history, notes) = findings.conclude(read)?;
-            return Ok(Raw { history, format, notes, open });
+            (records::read(source, &sample, given, &findings, options.chunking), format)
         }
     };
-    let text = prepared(text, options.format, &findings).map_err(refused)?;
-    let format = options.format.unwrap_or_else(|| detect(&text.head));
-    if !has_header(&text.head)
-        && let Some(note) = fields::unknown(&text.head, format)
-    {
-        findings.note(note);
-    }
+    let open = findings.take_open();
+    let (mut history, notes) = findings.conclude(read)?;
+    history.header = history.header.or(header);
+    Ok(Raw { history, format, notes, open })
+}
+
+/// Reads a text with the names of a known format.
+fn read_known(
+    text: Text<'_>,
+    format: Format,
+    options: &ReadOptions,
+    findings: &Findings,
+) -> Result<History, ReadError> {
     let source = text.into_source();
     let buffered = |source| BufReader::with_capacity(READ_BYTES, source);
-    let read = match format {
+    match format {
         Format::Squall => History::read_raw(source, options.chunking),
         Format::Binary => binary::read(source, options.chunking.threads),
         Format::OperationLines => operation_lines::read(source, options.chunking),
         Format::Edn | Format::PorcupineKv => edn::operations::read(buffered(source), format),
-        Format::Etcd => etcd::read(buffered(source), &findings),
-        Format::JepsenLog => jepsen_log::read(buffered(source), &findings)
+        Format::Etcd => etcd::read(buffered(source), findings),
+        Format::JepsenLog => jepsen_log::read(buffered(source), findings)
             .and_then(|log| assemble::history(log.entries, log.lines, log.rules)),
-    };
-    let (history, notes) = findings.conclude(read)?;
-    Ok(Raw { history, format, notes, open: Open::default() })
+    }
 }
 
 /// A text whose lines are known once the numbers before them are gone.
@@ -279,68 +286,6 @@ fn without_line_numbers<'a>(text: Text<'a>, findings: &Findings) -> std::io::Res
     }
     findings.note("the numbers before the lines were left out");
     text.unnumbered()
-}
-
-/// Whose names a file has.
-enum Found<'a> {
-    Own(Text<'a>),
-    Foreign(Text<'a>, Sample, Format),
-}
-
-/// Whether a file has fields, types or functions that Squall's own readers do not know.
-fn foreign_names<'a>(
-    text: Text<'a>,
-    options: &ReadOptions,
-    findings: &Findings,
-) -> Result<Found<'a>, ReadErrorKind> {
-    let is_named = !options.fields.is_empty();
-    let notation = Notation::of(&text.head);
-    let is_own =
-        has_header(&text.head) || matches!(notation, Notation::Binary | Notation::JepsenLog);
-    if is_own && is_named {
-        let message = "the names in this file are known: leave out `--fields`";
-        return Err(ReadErrorKind::Meaning(message.into()));
-    }
-    if is_own || (options.format.is_some() && !is_named) || foreign::named(&text.head).is_some() {
-        return Ok(Found::Own(text));
-    }
-    let (writing, format) = match notation {
-        Notation::Json => (Writing::Json, Format::Squall),
-        Notation::Edn => (Writing::Edn, Format::Edn),
-        _ => match Writing::of_text(&text.head, is_named) {
-            Some(writing) => (writing, Format::Squall),
-            None => return Ok(Found::Own(text)),
-        },
-    };
-    let sample = |length: usize| -> Result<Sample, ReadErrorKind> {
-        let head = &text.head[..length.min(text.head.len())];
-        let objects = match writing {
-            Writing::Json => {
-                let text = Text::of(head.to_vec());
-                Some(text.objects_unchanged(&Findings::default())?.head)
-            }
-            _ => None,
-        };
-        Ok(Sample::of(writing.clone(), objects.as_deref().unwrap_or(head)))
-    };
-    let begin = &text.head[..OWN_BYTES.min(text.head.len())];
-    let is_usual = || {
-        let has = |piece: &[u8]| memchr::memmem::find(begin, piece).is_some();
-        notation == Notation::Edn
-            && [&b":invoke"[..], b":process"].into_iter().all(has)
-            && !has(b":time \"")
-            && fields::has_usual_keywords(begin)
-    };
-    if !is_named && (is_usual() || sample(OWN_BYTES)?.is_own()) {
-        return Ok(Found::Own(text));
-    }
-    let sample = sample(text.head.len())?;
-    let text = match notation {
-        Notation::Json => text.objects_unchanged(findings)?,
-        Notation::Edn => text.forms(findings)?,
-        _ => text,
-    };
-    Ok(Found::Foreign(text, sample, format))
 }
 
 /// The text of a file as lines or forms that its reader knows.

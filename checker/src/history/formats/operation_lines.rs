@@ -22,16 +22,21 @@ use self::processes::Processes;
 use self::row::{Row, SlowRow};
 use super::super::chunks::{self, Chunking, LineReader};
 use super::super::error::{ReadError, ReadErrorKind};
+use super::super::extra_fields::other_fields;
 use super::super::line::Actor;
 use super::super::operation::{Function, KeyId, NEVER_NS, Operation, Outcome, SmallId, UNSAID};
 use super::super::pairing::{self, NAMED_FIRST, TIME_NS_MAX};
 use super::super::read::LINE_BYTES_MAX;
 use super::super::values::{DEPTH_MAX, TooDeep, ValueId};
+use super::super::vocabulary::reports_absence;
 use super::super::{CutLine, History};
 use crate::escape::visible;
 
 /// Longest message about a line in characters: it may quote the line.
 const ERROR_CHARS_MAX: usize = 200;
+
+/// The fields of a line.
+pub(super) const ROW_FIELDS: [&str; 7] = ["proc", "f", "key", "arg", "res", "inv", "ret"];
 
 /// Functions that do something with a value.
 const WITH_ARGUMENT: [&str; 6] = ["write", "put", "append", "add", "enqueue", "remove"];
@@ -91,8 +96,16 @@ impl LineReader for Rows {
             // serde would also take a list for the fields in order.
             return Err(self.error(ReadErrorKind::Row("expected a JSON object".into())));
         }
+        let number = self.history.lines;
+        let is_feed = self.history.feeds.take(text, number);
+        if is_feed.map_err(|error| self.error(ReadErrorKind::Row(error.to_string())))? {
+            return Ok(());
+        }
         match serde_json::from_slice::<SlowRow<'_>>(text) {
-            Ok(row) => self.take_slow_row(&row),
+            Ok(mut row) => {
+                self.keep_extra_fields(text, &mut row);
+                self.take_slow_row(&row)
+            }
             Err(error) if error.is_eof() && line.last() != Some(&b'\n') => {
                 self.history.cut_line =
                     Some(CutLine { line: self.history.lines, bytes: line.len() });
@@ -144,6 +157,19 @@ impl Rows {
             }
         }
         self.add(operation)
+    }
+
+    /// Stores the other fields of a line. A line that reports an absent key needs no result.
+    fn keep_extra_fields(&mut self, text: &[u8], row: &mut SlowRow<'_>) {
+        let optional = [row.key.is_some(), row.arg.is_some(), row.res.is_some()];
+        let n_known = 4 + optional.into_iter().filter(|is_present| *is_present).count();
+        for (name, value) in other_fields(text, &ROW_FIELDS, n_known) {
+            if row.res.is_none() && reports_absence(name.as_str(), value.get()) {
+                row.res = Some(RawValue::NULL);
+            }
+            let number = self.history.lines;
+            self.history.extra_fields_mut().push(number, name.as_str(), value.get());
+        }
     }
 
     fn take_slow_row(&mut self, row: &SlowRow<'_>) -> Result<(), ReadError> {

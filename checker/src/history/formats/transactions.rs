@@ -10,15 +10,14 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use super::assemble::{error_json, mark};
-use super::detect::{Notation, has_header};
+use super::detect::Notation;
 use super::edn::Form;
 use super::edn::operations::entry;
 use super::edn::reader::{Item, Reader};
 use super::interpret::told_of_spelling;
+use super::route::{self, Route};
 use super::text::{Findings, Source, Text};
-use super::{
-    Format, Found, ReadOptions, detect, fields, foreign_names, prepared, without_line_numbers,
-};
+use super::{FieldNames, Format, detect, prepared, without_line_numbers};
 use crate::history::event::Event;
 use crate::history::line::ErrorNote;
 use crate::history::operation::{Function, Operation, Outcome, SmallId};
@@ -71,10 +70,11 @@ fn read(source: &mut (dyn Read + Send), begins_empty: bool) -> Option<Transactio
     let first = &text.head[..text.head.len().min(FIRST_BYTES)];
     memchr::memmem::find(first, b"txn")?;
     let text = without_line_numbers(text, &findings).ok()?;
-    if has_header(&text.head) {
+    if memchr::memmem::find(&text.head, b"squall_history").is_some() {
         return None;
     }
-    let Found::Own(text) = foreign_names(text, &ReadOptions::default(), &findings).ok()? else {
+    let Route::Known(text) = route::choose(text, &FieldNames::default(), None, &findings).ok()?
+    else {
         return None;
     };
     let text = match Notation::of(&text.head) {
@@ -86,9 +86,6 @@ fn read(source: &mut (dyn Read + Send), begins_empty: bool) -> Option<Transactio
     let format = detect(&text.head);
     if !matches!(format, Format::Squall | Format::Edn) {
         return None;
-    }
-    if let Some(note) = fields::unknown(&text.head, format) {
-        findings.note(note);
     }
     let mut scan = Scan::of_file(begins_empty).with_aside();
     scan_all(text.into_source(), &mut scan)?;

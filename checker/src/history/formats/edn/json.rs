@@ -102,6 +102,30 @@ fn quoted(text: &str, out: &mut String) {
     out.push_str(&Value::from(text).to_string());
 }
 
+/// The JSON text of a feed's line with plain strings for its keywords. The values of events keep
+/// theirs, because they are compared with the values of operations.
+pub(crate) fn without_keywords(json: &str) -> String {
+    fn plain(json: &mut Value) {
+        match json {
+            Value::String(text) if text.starts_with(':') => drop(text.remove(0)),
+            Value::Array(items) => items.iter_mut().for_each(plain),
+            Value::Object(fields) => {
+                for (name, mut value) in std::mem::take(fields) {
+                    let name = name.strip_prefix(':').unwrap_or(&name);
+                    if name != "value" {
+                        plain(&mut value);
+                    }
+                    fields.insert(name.to_owned(), value);
+                }
+            }
+            _ => {}
+        }
+    }
+    let mut value = serde_json::from_str(json).unwrap_or_default();
+    plain(&mut value);
+    value.to_string()
+}
+
 /// The form that a JSON text stands for: the other way round. Numbers keep their digits.
 pub(crate) fn form_of(json: &str) -> Form {
     match json.as_bytes().first() {

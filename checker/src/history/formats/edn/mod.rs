@@ -7,6 +7,7 @@
 //! expressions, symbolic values, namespaced maps).
 
 pub(super) mod json;
+pub(super) mod keywords;
 pub(super) mod operations;
 mod print;
 pub(super) mod reader;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::io::BufRead;
 
 use super::Form;
-use super::json::json_of;
+use super::json::{json_of, without_keywords};
 use super::reader::{Item, Reader};
 use crate::escape::visible;
 use crate::history::History;
@@ -126,6 +126,10 @@ fn take(
         Item::End => return Ok(Taken::End),
     };
     let place = entries.len() as u64;
+    if let Some(feed) = feed_line(&form) {
+        entries.take_feed(&feed, line)?;
+        return Ok(Taken::Entry);
+    }
     let form = nameless.named(form);
     let entry = entry(form, line, column, place).map_err(|message| ReadError {
         line,
@@ -135,6 +139,15 @@ fn take(
     })?;
     entries.take(entry)?;
     Ok(Taken::Entry)
+}
+
+/// The JSON line of a change feed, if the form is one.
+fn feed_line(form: &Form) -> Option<String> {
+    let Form::Map(pairs) = form else { return None };
+    let is_type = |(name, value): &(Form, Form)| {
+        name.as_name() == Some("type") && value.as_name() == Some("feed")
+    };
+    pairs.iter().any(is_type).then(|| without_keywords(&json_of(form)))
 }
 
 pub(crate) fn entry(form: Form, line: u64, column: usize, place: u64) -> Result<Entry, String> {
@@ -192,10 +205,6 @@ pub(crate) fn entry(form: Form, line: u64, column: usize, place: u64) -> Result<
         if !seen.iter().any(|name| name == required) {
             return Err(format!("it has no `:{required}`"));
         }
-    }
-    if let Process::Client(_) = entry.process {
-        // An operation has no place for them; a mark keeps all it has.
-        entry.extra = Vec::new();
     }
     Ok(entry)
 }

@@ -95,9 +95,8 @@ pub(super) fn interpretations(
     given: Given<'_>,
     all: bool,
 ) -> Result<(Interpretations, Vec<String>), ReadError> {
-    let initial_is_known = given.options.initial.is_some()
-        || raw.header.is_some()
-        || given.format == Format::PorcupineKv;
+    let initial_is_known =
+        given.options.initial.is_some() || raw.is_recorded() || given.format == Format::PorcupineKv;
     let of_one = |main| Interpretations {
         main,
         others: Vec::new(),
@@ -111,11 +110,13 @@ pub(super) fn interpretations(
     let is_asked = given.options.independent != Independent::Auto
         || given.options.initial.is_some()
         || given.order.is_some();
-    if raw.header.is_some() && !is_asked {
+    if raw.is_recorded() && !is_asked {
         check_functions(&raw)?;
         return Ok((alone(raw), Vec::new()));
     }
-    rename(&mut raw);
+    if !given.options.fields.is_verbatim() {
+        rename(&mut raw);
+    }
     alike::settle_fractions(&mut raw);
     let mut notes = Vec::new();
     let tuples = match given.options.independent {
@@ -201,6 +202,11 @@ fn understood(
     if choice.tuples {
         keys::split(&mut history, given.format)?;
     }
+    if given.options.fields.is_verbatim() {
+        check_functions(&history)?;
+        choice.order.into_iter().for_each(|order| order::apply(&mut history, order));
+        return Ok(Read::exact(history));
+    }
     if keys::take_versions_away(&mut history) {
         notes.push(
             "guessed that values are pairs `[version value]`; the versions are not judged".into(),
@@ -212,10 +218,8 @@ fn understood(
     check_values(&mut history)?;
     answers::understand(&mut history);
     // Our own histories spell a value in one way.
-    let asked = match history.header {
-        None if all => given.options.values,
-        _ => Some(Spellings::Exact),
-    };
+    let asked =
+        if all && !history.is_recorded() { given.options.values } else { Some(Spellings::Exact) };
     let other = match asked {
         Some(Spellings::Exact) => None,
         _ => alike::other_reading(&history),

@@ -57,7 +57,7 @@ pub(super) fn possible(
         (Moments::Moved(_) | Moments::ByLines(_) | Moments::Counted, None) => Ok(vec![None]),
         // Read by its times.
         (Moments::Recorded, None)
-            if history.header.is_none()
+            if !history.is_recorded()
                 && !has_one_line_per_operation(history)
                 && lines_contradict_times(history)
                 && !is_written_when_done(history) =>

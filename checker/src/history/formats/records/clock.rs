@@ -245,6 +245,11 @@ impl Scale {
         Scale { unit_ns, first_ns: (first * unit_ns / BILLION).min(0) }
     }
 
+    /// Whether the numbers are taken for nanoseconds.
+    pub(super) fn is_one_to_one(self) -> bool {
+        self.unit_ns == 1
+    }
+
     /// Nanoseconds of a number, in billionths of its unit.
     pub(super) fn ns(self, billionths: i128) -> Option<u64> {
         let time_ns = billionths.checked_mul(self.unit_ns)? / BILLION - self.first_ns;

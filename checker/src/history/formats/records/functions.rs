@@ -39,6 +39,10 @@ impl Functions {
                 functions.insert(name, ours.to_owned());
                 continue;
             }
+            if given.is_verbatim() {
+                functions.insert(name.clone(), name);
+                continue;
+            }
             match Meaning::of(&name) {
                 Meaning::Is(ours) => drop(functions.insert(name, ours.to_owned())),
                 Meaning::Vague(meanings) => vague.push((name, meanings)),
@@ -50,7 +54,7 @@ impl Functions {
             return Err(of_numbers(&numbers));
         }
         // What is put into a queue is not written.
-        if functions.values().any(|ours| ours == "dequeue" || ours == "drain") {
+        if !given.is_verbatim() && functions.values().any(|it| it == "dequeue" || it == "drain") {
             let puts = functions.values_mut().filter(|ours| *ours == "put");
             puts.for_each(|ours| "enqueue".clone_into(ours));
         }

@@ -6,6 +6,11 @@ use super::question::option;
 use super::roles::Role;
 use super::words::{FUNCTIONS, Stage};
 use crate::escape::visible;
+use crate::history::formats::operation_lines::ROW_FIELDS;
+use crate::history::formats::rename::Renames;
+use crate::history::line::EVENT_FIELDS;
+use crate::history::vocabulary::Term;
+use crate::model::ModelChoice;
 
 /// Longest name of the file in a message, in characters.
 const SHOWN_CHARS_MAX: usize = 40;
@@ -19,7 +24,27 @@ pub struct FieldNames {
     pub(super) fields: Vec<(Role, String)>,
     pub(super) types: Vec<(&'static str, String)>,
     pub(super) functions: Vec<(&'static str, String)>,
+    terms: Vec<(Term, String)>,
+    model: Option<ModelChoice>,
+    is_verbatim: bool,
+    is_strict: bool,
 }
+
+/// Functions that normalisation turns into those of a model.
+const NORMALISED_FUNCTIONS: [&str; 3] = ["scan", "commit", "abort"];
+
+/// The roles of the fields of Squall's own lines.
+const EVENT_ROLES: [Role; 9] = [
+    Role::Index,
+    Role::Time,
+    Role::Type,
+    Role::Process,
+    Role::F,
+    Role::Key,
+    Role::Value,
+    Role::Node,
+    Role::Error,
+];
 
 /// The types of lines, as a user names them.
 const TYPES: [&str; 4] = ["invoke", "ok", "fail", "info"];
@@ -27,7 +52,95 @@ const TYPES: [&str; 4] = ["invoke", "ok", "fail", "info"];
 impl FieldNames {
     /// Whether nothing is said.
     pub fn is_empty(&self) -> bool {
-        self.fields.is_empty() && self.types.is_empty() && self.functions.is_empty()
+        self.typed().is_empty()
+    }
+
+    /// Says which model the user named, so that no name is read in a way that contradicts it.
+    #[must_use]
+    pub fn for_model(self, model: ModelChoice) -> FieldNames {
+        FieldNames { model: Some(model), ..self }
+    }
+
+    /// The model that the user named.
+    pub fn model(&self) -> Option<ModelChoice> {
+        self.model
+    }
+
+    /// Leaves the meaning of operations to a model of the user's: functions keep their names,
+    /// answers are not interpreted, and [`History::extra_fields`](crate::history::History::extra_fields)
+    /// has the fields of JSON and of tables under their own names.
+    #[must_use]
+    pub fn verbatim(self) -> FieldNames {
+        FieldNames { is_verbatim: true, ..self }
+    }
+
+    /// Refuses a file with anything that is neither understood nor explicitly ignored, and a file
+    /// that has more than one reading.
+    #[must_use]
+    pub fn strict(self) -> FieldNames {
+        FieldNames { is_strict: true, ..self }
+    }
+
+    pub(crate) fn is_verbatim(&self) -> bool {
+        self.is_verbatim
+    }
+
+    pub(crate) fn is_strict(&self) -> bool {
+        self.is_strict
+    }
+
+    /// Whether the user has given a field one of the roles that make an operation.
+    pub(in crate::history::formats) fn names_columns(&self) -> bool {
+        self.fields.iter().any(|(role, _)| !matches!(role, Role::Ignore | Role::Expected))
+    }
+
+    /// Whether the fast readers of known formats cannot take a file as it is.
+    pub(in crate::history::formats) fn needs_records(&self) -> bool {
+        let hides_a_column = |name: &str| {
+            EVENT_FIELDS.contains(&name) || ROW_FIELDS.contains(&name) || name.contains('.')
+        };
+        self.names_columns()
+            || !(self.types.is_empty() && self.functions.is_empty())
+            || self.fields.iter().any(|(_, name)| hides_a_column(name))
+            || self.terms.iter().any(|(_, name)| name.contains('.'))
+    }
+
+    /// The renamings that turn the file's names into those of Squall's lines, if the items say no
+    /// more than that.
+    pub(in crate::history::formats) fn renames(&self) -> Option<Renames> {
+        let mut renames = Renames::default();
+        for (role, name) in &self.fields {
+            match role {
+                Role::Ignore | Role::Expected if !EVENT_FIELDS.contains(&name.as_str()) => {}
+                role if EVENT_ROLES.contains(role) => {
+                    let is_first = renames.0.iter().all(|(_, new)| *new != role.word());
+                    is_first.then(|| renames.0.push((name.clone(), role.word())))?;
+                }
+                _ => return None,
+            }
+        }
+        let says_no_more = self.types.is_empty() && self.functions.is_empty();
+        (says_no_more && !renames.0.is_empty()).then_some(renames)
+    }
+
+    /// All names of fields that the user gave.
+    pub(super) fn field_names(&self) -> impl Iterator<Item = &str> {
+        let terms = self.terms.iter().filter(|(term, _)| term.is_field());
+        self.fields
+            .iter()
+            .map(|(_, name)| name.as_str())
+            .chain(terms.map(|(_, name)| name.as_str()))
+    }
+
+    /// What the user says that a field or an answer means for a key-value store.
+    pub(in crate::history::formats) fn term(&self, name: &str) -> Option<Term> {
+        let given = self.terms.iter().find(|(_, theirs)| theirs == name).map(|(term, _)| *term);
+        given.or((self.role(name) == Some(Role::Expected)).then_some(Term::Expected))
+    }
+
+    /// Whether the user says that a field or a function means nothing.
+    pub(in crate::history::formats) fn ignores(&self, name: &str) -> bool {
+        self.role(name) == Some(Role::Ignore)
     }
 
     /// These names and more. What is said later about a name counts.
@@ -36,6 +149,11 @@ impl FieldNames {
         self.fields.retain(|(_, name)| more.role(name).is_none());
         self.types.retain(|(_, word)| more.stage(word).is_none());
         self.functions.retain(|(_, word)| more.function(word).is_none());
+        self.terms.retain(|(_, name)| more.term(name).is_none() && !more.ignores(name));
+        self.terms.extend(more.terms);
+        self.model = more.model.or(self.model);
+        self.is_verbatim |= more.is_verbatim;
+        self.is_strict |= more.is_strict;
         self.fields.extend(more.fields);
         self.types.extend(more.types);
         self.functions.extend(more.functions);
@@ -71,6 +189,9 @@ impl FieldNames {
 
     /// What the user says that a type means.
     pub(super) fn stage(&self, word: &str) -> Option<Stage> {
+        if matches!(self.term(word), Some(Term::Absent | Term::Mismatch)) {
+            return Stage::typed("info");
+        }
         let (ours, _) = self.types.iter().find(|(_, theirs)| theirs == word)?;
         Stage::typed(ours)
     }
@@ -84,7 +205,8 @@ impl FieldNames {
     pub(in crate::history::formats) fn typed(&self) -> Vec<String> {
         let fields = self.fields.iter().map(|(role, theirs)| (role.word(), theirs));
         let words = self.types.iter().chain(&self.functions).map(|(ours, theirs)| (*ours, theirs));
-        fields.chain(words).map(|(ours, theirs)| format!("{ours}={theirs}")).collect()
+        let terms = self.terms.iter().map(|(term, theirs)| (term.option(), theirs));
+        fields.chain(words).chain(terms).map(|(ours, theirs)| format!("{ours}={theirs}")).collect()
     }
 }
 
@@ -108,14 +230,21 @@ impl FromStr for FieldNames {
                 names.fields.push((role, theirs.to_owned()));
             } else if let Some(known) = TYPES.into_iter().find(|known| *known == ours) {
                 names.types.push((known, theirs.to_owned()));
-            } else if let Some(known) = FUNCTIONS.into_iter().find(|known| *known == ours) {
+            } else if let Some(known) =
+                FUNCTIONS.into_iter().chain(NORMALISED_FUNCTIONS).find(|known| *known == ours)
+            {
                 names.functions.push((known, theirs.to_owned()));
+            } else if let Some(term) = Term::from_option(ours) {
+                if term == Term::Unit && !["ns", "us", "ms", "s"].contains(&theirs) {
+                    return Err(format!("`{shown}` is not a unit: write ns, us, ms or s"));
+                }
+                names.terms.push((term, theirs.to_owned()));
             } else {
                 let swapped = Role::typed(theirs).is_some() || FUNCTIONS.contains(&theirs);
                 let hint = if swapped {
                     format!("; did you mean `{}={}`?", visible(theirs, 40), visible(ours, 40))
                 } else {
-                    "; known are time, type, process, f, key, value, index, begin, end, outcome, error, id, node, argument, result, expected, new, ignore, types and functions".to_owned()
+                    "; known are time, type, process, f, key, value, index, begin, end, outcome, error, id, node, argument, result, expected, new, ignore, types, functions, and the conditions, expiry and ranges of docs/formats.md".to_owned()
                 };
                 return Err(format!("`{}` is unknown{hint}", visible(ours, SHOWN_CHARS_MAX)));
             }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use super::clock::{Scale, Stamp};
+use super::clock::{Scale, Stamp, unit_ns};
 use super::layout::Layout;
 use super::question::{Question, shown};
+use super::record::words;
 use super::roles::Role;
 use super::source::at;
 use super::steps::{NONE, Step, Steps};
@@ -18,8 +19,9 @@ use crate::history::formats::text::Findings;
 use crate::history::line::{Actor, Json, Line, Text, UNNAMED};
 use crate::history::moments::STEP_NS;
 use crate::history::names::Names;
-use crate::history::pairing::{ACTORS, Pairing};
+use crate::history::pairing::{ACTORS, Pairing, TIME_NS_MAX};
 use crate::history::values::ValueId;
+use crate::history::vocabulary::Term;
 use crate::history::{History, Mark};
 use crate::sorting::LightSort as _;
 
@@ -48,7 +50,7 @@ pub(super) fn history(
     if !is_timed && all.steps.iter().all(|step| step.index.is_some()) {
         all.steps.light_sort_by_key(|step| step.index);
     }
-    let times = times(&all, layout, is_timed)?;
+    let times = times(&all, layout, is_timed, findings)?;
     let mut marks = Vec::new();
     let joined = if all.are_whole {
         (0..all.steps.len()).map(|place| Joined { begin: Some(place), end: Some(place) }).collect()
@@ -93,7 +95,11 @@ pub(super) fn history(
     note.into_iter().for_each(|note| findings.note(note));
     let mut history =
         History { lines, values: std::mem::take(&mut all.values), marks, ..History::default() };
-    assemble(&mut history, &all, layout, joined, &times)?;
+    history.set_extra_fields(std::mem::take(&mut all.extra_fields));
+    let offset_ns = assemble(&mut history, &all, layout, joined, &times)?;
+    for (line, [time_ns, _]) in all.feed_lines.iter().zip(&times[all.steps.len()..]) {
+        line.add_to(&mut history.feeds, time_ns.saturating_add(offset_ns))?;
+    }
     Ok(history)
 }
 
@@ -117,12 +123,26 @@ fn has_begin(all: &Steps<'_>, place: usize) -> bool {
     !all.are_whole || all.steps[place].time.is_some()
 }
 
-/// The begin and the end of each step in nanoseconds; `u64::MAX` for what never ended.
-fn times(all: &Steps<'_>, layout: &Layout, is_timed: bool) -> Result<Vec<[u64; 2]>, ReadError> {
-    if !is_timed {
+/// The begin and the end of each step in nanoseconds, then the times of the feeds' lines; `u64::MAX`
+/// for what never ended.
+fn times(
+    all: &Steps<'_>,
+    layout: &Layout,
+    is_timed: bool,
+    findings: &Findings,
+) -> Result<Vec<[u64; 2]>, ReadError> {
+    if !is_timed && !all.feed_lines.is_empty() && !all.steps.is_empty() {
+        let message = "a change feed can be compared only with operations that have times";
+        return Err(at(1, ReadErrorKind::Meaning(message.into())));
+    }
+    if !is_timed && all.feed_lines.is_empty() {
         return Ok((0..all.steps.len() as u64).map(|place| [place * STEP_NS; 2]).collect());
     }
-    let stamps = || all.steps.iter().flat_map(|step| [step.time, step.end]).flatten();
+    let lines = || {
+        let feeds = all.feed_lines.iter().map(|feed| (feed.line, Some(feed.time), None));
+        all.steps.iter().map(|step| (step.line, step.time, step.end)).chain(feeds)
+    };
+    let stamps = || lines().flat_map(|(_, time, end)| [time, end]).flatten();
     let is_date = |stamp: &Stamp| matches!(stamp, Stamp::Date(_));
     let numbers = || {
         stamps().filter_map(|stamp| match stamp {
@@ -135,6 +155,8 @@ fn times(all: &Steps<'_>, layout: &Layout, is_timed: bool) -> Result<Vec<[u64; 2
         return Err(at(1, ReadErrorKind::Meaning(message.into())));
     }
     let scale = Scale::of(layout.clock(), numbers());
+    let is_plain = numbers().next().is_some() && unit_ns(layout.clock()).is_none();
+    findings.open(|open| open.lacks_unit = is_plain && scale.is_one_to_one());
     // A day of today is far from 1970.
     let dates = stamps().filter_map(|stamp| match stamp {
         Stamp::Date(ns) => Some(ns),
@@ -142,15 +164,15 @@ fn times(all: &Steps<'_>, layout: &Layout, is_timed: bool) -> Result<Vec<[u64; 2
     });
     let first_date_ns = dates.min().unwrap_or_default().div_euclid(SECOND_NS) * SECOND_NS;
     let mut latest_ns = 0;
-    let each = all.steps.iter().map(|step| {
+    let each = lines().map(|(line, time, end)| {
         let ns = |stamp: Option<Stamp>| match stamp {
             Some(Stamp::Number(number)) => scale.ns(number).map(Some),
             Some(Stamp::Date(ns)) => u64::try_from(ns - first_date_ns).ok().map(Some),
             Some(Stamp::Never) => Some(Some(u64::MAX)),
             None => Some(None),
         };
-        let past = || at(step.line, ReadErrorKind::Row("its time is too large".into()));
-        let (begin, end) = (ns(step.time).ok_or_else(past)?, ns(step.end).ok_or_else(past)?);
+        let past = || at(line, ReadErrorKind::Row("its time is too large".into()));
+        let (begin, end) = (ns(time).ok_or_else(past)?, ns(end).ok_or_else(past)?);
         // A line without a time stands where it stands.
         let begin_ns = begin.unwrap_or(if all.are_whole { 0 } else { latest_ns });
         latest_ns = latest_ns.max(begin_ns);
@@ -333,14 +355,15 @@ impl<'a> Processes<'a> {
     }
 }
 
-/// Puts the operations into the history, each through the checks that every line passes.
+/// Puts the operations into the history, each through the checks that every line passes. Returns by
+/// how much the times of the file were shifted.
 fn assemble(
     history: &mut History,
     all: &Steps<'_>,
     layout: &Layout,
     mut joined: Vec<Joined>,
     times: &[[u64; 2]],
-) -> Result<(), ReadError> {
+) -> Result<u64, ReadError> {
     let begin_ns = |joined: &Joined| joined.begin.or(joined.end).map_or(0, |place| times[place][0]);
     joined.light_sort_by_key(begin_ns);
     let mut pairing = Pairing::of_raw_values();
@@ -368,7 +391,8 @@ fn assemble(
                 Stage::Ended(kind) => kind,
                 Stage::Begun | Stage::Returned => EventType::Ok,
             };
-            let time = if kind == EventType::Info { begin } else { returned };
+            let has_end = (begin..=TIME_NS_MAX).contains(&returned);
+            let time = if kind == EventType::Info && !has_end { begin } else { returned };
             end_ns = if kind == EventType::Info { u64::MAX } else { returned };
             take(&line(all, end, (number, time), kind, Some(step)), end.line)?;
         }
@@ -380,7 +404,7 @@ fn assemble(
     }
     history.process_names = processes.process_names;
     history.operations.light_sort_by_key(|operation| operation.invoke_line);
-    Ok(())
+    Ok(first_ns)
 }
 
 /// An error that names the process as the file does.
@@ -403,7 +427,6 @@ fn line<'s>(
     let name = |place: u32| all.names.get(place as usize);
     let text = |place: u32| name(place).map(|name| Text(Cow::Borrowed(name)));
     let f = name(step.f).or_else(|| begun.and_then(|begun| name(begun.f))).unwrap_or(UNNAMED);
-    let f = if f == "delete" { "write" } else { f };
     let is_done = |value: ValueId| matches!(&*all.values.text(value), "true" | "false");
     let (value, kind) = match (kind, f) {
         (EventType::Invoke, _) => (step.argument, kind),
@@ -424,6 +447,10 @@ fn line<'s>(
         key: text(step.key),
         value: (value != ValueId::NONE).then_some(Json::Known(value)),
         node: text(step.node),
-        error: name(step.error).filter(|_| matches!(kind, EventType::Fail | EventType::Info)),
+        error: name(step.error).filter(|error| match kind {
+            EventType::Invoke => false,
+            EventType::Ok => Term::from_answer(&words(error)).is_some(),
+            EventType::Fail | EventType::Info => true,
+        }),
     }
 }

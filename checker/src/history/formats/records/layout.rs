@@ -5,13 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::clock::{Stamp, unit_ns};
+use super::clock::unit_ns;
+use super::content::{SPANS, differ, looks_like, role_of};
 use super::given::FieldNames;
 use super::proposal::{Proposal, takes_value, words_of};
 use super::question::{Question, shown};
 use super::record::{Record, words};
 use super::roles::{Role, plain};
-use super::words::{Meaning, Stage};
+use super::words::Stage;
+use crate::history::vocabulary::Term;
 use crate::sorting::LightSort as _;
 
 /// The fields of a file with what they say.
@@ -20,16 +22,12 @@ pub(super) struct Layout {
     fields: Vec<(Role, String)>,
     /// Fields that say nothing, or what another one says too.
     pub(super) ignored: Vec<String>,
+    /// Fields of the [vocabulary](crate::history::vocabulary), which normalisation reads.
+    terms: Vec<String>,
 }
 
 /// Names that Squall's own files have.
 const OWN: [&str; 5] = ["proc", "inv", "ret", "arg", "res"];
-
-/// Fields that may be what an operation does, or whether it begins, only by what stands in them.
-const BY_CONTENT: [&str; 5] = ["action", "kind", "state", "name", "what"];
-
-/// Parts of the names of fields that say how long an operation took.
-const SPANS: [&str; 4] = ["latency", "duration", "elapsed", "took"];
 
 impl Layout {
     /// The layout of a file that begins with these records.
@@ -43,9 +41,11 @@ impl Layout {
                 names.push(name);
             }
         }
-        if let Some((role, theirs)) =
-            given.fields.iter().find(|(_, name)| !names.contains(&name.as_str()))
-        {
+        // What is ignored may be a function, and errors and conditions may appear late.
+        let is_missing = |(role, name): &&(Role, String)| {
+            !matches!(role, Role::Ignore | Role::Expected) && !names.contains(&name.as_str())
+        };
+        if let Some((role, theirs)) = given.fields.iter().find(is_missing) {
             let all: Vec<String> = names.iter().map(|name| shown(name)).collect();
             let what = format!(
                 "`--fields {}={theirs}`: no line has this field, but {}",
@@ -61,6 +61,9 @@ impl Layout {
                     .filter(|role| given.fields.iter().all(|(given, _)| given != role))
             });
             match role {
+                None if given.term(name).or_else(|| Term::from_field(name)).is_some() => {
+                    layout.terms.push(name.to_owned());
+                }
                 Some(Role::Ignore) | None => layout.ignored.push(name.to_owned()),
                 Some(role) => layout.fields.push((role, name.to_owned())),
             }
@@ -70,6 +73,39 @@ impl Layout {
         layout.ask_for_missing(sample, given)?;
         layout.ask_for_duration(given)?;
         Ok(layout)
+    }
+
+    /// Gives a role to a field that the start of the file did not have, such as its first `error`.
+    pub(super) fn adopt_new_fields(&mut self, record: &Record, given: &FieldNames) {
+        for (name, value) in &record.fields {
+            if self.role(name).is_some() || self.ignored.contains(name) || self.terms.contains(name)
+            {
+                continue;
+            }
+            let is_outcome = || given.stage(&words(value)).or(Stage::of(&words(value))).is_some();
+            let is_claimed = |role: Role| given.fields.iter().any(|(given, _)| *given == role);
+            let by_name = Role::of_field(name).filter(|role| match role {
+                _ if is_claimed(*role) => false,
+                Role::Outcome => is_outcome(),
+                Role::Error | Role::Value | Role::Argument | Role::Result => true,
+                Role::Expected | Role::New => true,
+                _ => false,
+            });
+            match given.role(name).or(by_name) {
+                Some(Role::Ignore) | None => self.ignored.push(name.clone()),
+                Some(role) => self.fields.push((role, name.clone())),
+            }
+        }
+    }
+
+    /// The role of a field.
+    pub(super) fn role(&self, name: &str) -> Option<Role> {
+        self.fields.iter().find(|(_, field)| field == name).map(|(role, _)| *role)
+    }
+
+    /// How much coarser the unit of a field with times is than the finest one.
+    pub(super) fn factor(&self, name: &str) -> i128 {
+        unit_ns(name).zip(unit_ns(self.clock())).map_or(1, |(own, finest)| (own / finest).max(1))
     }
 
     /// What a record says in this role; `null` only if no field says more.
@@ -258,7 +294,8 @@ impl Layout {
         let asks = |record: &Record| {
             takes_value(&self.get(record, Role::F).map(words).unwrap_or_default())
         };
-        let lacks_value = !has_value && sample.iter().any(asks);
+        let lacks_value =
+            !has_value && !given.is_verbatim() && !self.has(Role::New) && sample.iter().any(asks);
         if !lacks_function
             && !lacks_value
             && proposal.words.is_empty()
@@ -313,158 +350,4 @@ fn listed(sample: &[Record]) -> String {
     let names: BTreeSet<String> =
         sample.iter().flat_map(|record| &record.fields).map(|(name, _)| shown(name)).collect();
     names.into_iter().take(12).collect::<Vec<_>>().join(", ")
-}
-
-/// What stands in a field.
-#[derive(PartialEq)]
-enum Content {
-    /// Types, with one that begins an operation, or without.
-    Stages {
-        begins: bool,
-    },
-    Functions,
-    Other,
-}
-
-impl Content {
-    /// Of most of the records: others may be no operations.
-    fn of(name: &str, sample: &[Record]) -> Content {
-        let values: Vec<String> = sample
-            .iter()
-            .filter_map(|record| record.get(name))
-            .filter(|value| *value != "null")
-            .map(words)
-            .collect();
-        let count =
-            |is_one: &dyn Fn(&str) -> bool| values.iter().filter(|value| is_one(value)).count();
-        let is_most = |count: usize| 2 * count > values.len();
-        if is_most(count(&|value| Stage::of(value).is_some())) {
-            let begins = values.iter().any(|value| Stage::of(value) == Some(Stage::Begun));
-            Content::Stages { begins }
-        } else if is_most(count(&|value| !matches!(Meaning::of(value), Meaning::Unknown))) {
-            Content::Functions
-        } else {
-            Content::Other
-        }
-    }
-}
-
-/// What a field says, by its name and its values.
-fn role_of(name: &str, sample: &[Record]) -> Option<Role> {
-    let by_name = Role::of_field(name);
-    let last = name.rsplit('.').next().unwrap_or(name);
-    // Beside the time of a begin it is a time, else what was returned.
-    let has_begin =
-        || sample.iter().any(|record| record.get("inv").or(record.get("call")).is_some());
-    if last == "ret" && has_begin() {
-        return Some(Role::End);
-    }
-    if by_name == Some(Role::Result) && says_how_it_ended(name, sample) {
-        return Some(Role::Outcome);
-    }
-    // A `code` may also name a thing.
-    if plain(last) == "code" && !says_codes(name, sample) {
-        return None;
-    }
-    let may_be = matches!(by_name, Some(Role::Type | Role::F | Role::Outcome))
-        || (by_name.is_none() && BY_CONTENT.contains(&plain(last).as_str()));
-    if !may_be {
-        return by_name;
-    }
-    match (by_name, Content::of(name, sample)) {
-        (_, Content::Stages { begins: true }) => Some(Role::Type),
-        (Some(Role::F), Content::Stages { .. }) => Some(Role::F),
-        (role, Content::Stages { .. }) => Some(role.unwrap_or(Role::Outcome)),
-        (Some(Role::F | Role::Type) | None, Content::Functions) => Some(Role::F),
-        (Some(Role::F), Content::Other) => Some(Role::F),
-        (Some(Role::Type), Content::Other) if last == "type" => Some(Role::Type),
-        // Whoever does not know what ended how would accuse a store that refused.
-        (Some(Role::Outcome), Content::Other) if has_few_words(name, sample) => Some(Role::Outcome),
-        _ => None,
-    }
-}
-
-/// Whether a result is `OK` or `FAILED`, since another field has the values.
-fn says_how_it_ended(name: &str, sample: &[Record]) -> bool {
-    let has_value = |record: &Record| {
-        record.fields.iter().any(|(other, value)| {
-            value != "null" && other != name && Role::of_field(other) == Some(Role::Value)
-        })
-    };
-    matches!(Content::of(name, sample), Content::Stages { begins: false })
-        && sample.iter().filter(|record| record.get(name).is_some()).all(has_value)
-}
-
-/// Whether all values are numbers, and one of them is what programs answer for a success.
-fn says_codes(name: &str, sample: &[Record]) -> bool {
-    let codes = words_of(name, sample);
-    let is_success =
-        |code: &String| code == "0" || code.starts_with('2') && Stage::of(code).is_some();
-    codes.iter().all(|code| code.parse::<i64>().is_ok()) && codes.iter().any(is_success)
-}
-
-/// Outcomes that a file may tell apart.
-const OUTCOMES_MAX: usize = 8;
-
-/// Whether a field has one of a few words on most lines, and is not a text for people.
-fn has_few_words(name: &str, sample: &[Record]) -> bool {
-    let values: Vec<&str> = sample.iter().filter_map(|record| record.get(name)).collect();
-    let kinds: BTreeSet<&str> = values.iter().copied().collect();
-    kinds.len() <= OUTCOMES_MAX && (kinds.len() < values.len() || values.len() < 3)
-}
-
-/// Whether two fields of one role say different things, so that it matters which one counts.
-fn differ(role: Role, pairs: &[(String, String)], first_is_own: bool) -> bool {
-    match role {
-        Role::Time | Role::Begin | Role::End | Role::Duration => {
-            let time = |text: &str| match Stamp::of(text) {
-                Some(Stamp::Number(time) | Stamp::Date(time)) => Some(time),
-                _ => None,
-            };
-            let times: Vec<_> =
-                pairs.iter().filter_map(|(one, other)| time(one).zip(time(other))).collect();
-            times.windows(2).any(|two| {
-                let [one, other] = [two[0].0.cmp(&two[1].0), two[0].1.cmp(&two[1].1)];
-                one != other && one.is_ne() && other.is_ne()
-            })
-        }
-        // One client may have several threads, and then its name alone is not enough.
-        Role::Process | Role::Key => {
-            let mut seen: BTreeMap<&str, &str> = BTreeMap::new();
-            pairs.iter().any(|(one, other)| *seen.entry(one).or_insert(other) != other)
-        }
-        Role::Type | Role::F | Role::Outcome => {
-            !first_is_own && pairs.iter().any(|(one, other)| one != other)
-        }
-        Role::Value | Role::Argument | Role::Result | Role::Expected | Role::New => {
-            pairs.iter().any(|(one, other)| one != other)
-        }
-        Role::Index | Role::Error | Role::Id | Role::Node | Role::Ignore => false,
-    }
-}
-
-/// Whether a field of an unknown name may well be this.
-pub(super) fn looks_like(name: &str, role: Role, sample: &[Record]) -> bool {
-    let plain = plain(name.rsplit('.').next().unwrap_or(name));
-    let has = |pieces: &[&str]| pieces.iter().any(|piece| plain.contains(piece));
-    match role {
-        Role::Time => {
-            let values: Vec<&str> = sample.iter().filter_map(|record| record.get(name)).collect();
-            let is_date = |value: &&str| matches!(Stamp::of(value), Some(Stamp::Date(_)));
-            let is_time =
-                |value: &&str| matches!(Stamp::of(value), Some(Stamp::Date(_) | Stamp::Number(_)));
-            let is_named = has(&["time", "stamp", "clock", "date", "nanos", "millis", "micros"])
-                || ["_ns", "_us", "_ms", "_at"].iter().any(|end| name.ends_with(end));
-            let is_span = has(&SPANS) || has(&["timeout"]);
-            !values.is_empty()
-                && !is_span
-                && (values.iter().all(is_date) || (is_named && values.iter().all(is_time)))
-        }
-        Role::Process => {
-            has(&["client", "worker", "thread", "proc", "session", "user", "conn", "actor"])
-        }
-        Role::F => has(&["op", "func", "action", "method", "command", "verb", "request", "call"]),
-        Role::Type => has(&["type", "event", "phase", "stage", "state", "status", "step", "kind"]),
-        _ => has(&["val", "result", "output", "payload", "written", "seen", "returned"]),
-    }
 }

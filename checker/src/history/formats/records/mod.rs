@@ -18,7 +18,9 @@
 
 mod calls;
 mod clock;
+mod content;
 mod doubts;
+mod feed;
 mod functions;
 mod given;
 mod join;
@@ -49,12 +51,13 @@ use self::record::{Record, words};
 use self::roles::Role;
 pub(super) use self::source::Writing;
 use self::steps::Steps;
-use super::fields::OF_EVENTS;
 use super::interpret::PossibleKey;
+use super::rename::Renames;
 use super::text::{Findings, Source};
 use crate::history::History;
 use crate::history::chunks::Chunking;
 use crate::history::error::ReadError;
+use crate::history::line::EVENT_FIELDS;
 use crate::history::pairing::ACTORS;
 
 /// Whether Squall knows a function by this name.
@@ -75,25 +78,29 @@ pub(super) struct Sample {
 
 impl Sample {
     /// The records that these bytes hold, which may end anywhere.
-    pub(super) fn of(writing: Writing, head: &[u8]) -> Sample {
+    pub(super) fn of(writing: Writing, head: &[u8], given: &FieldNames) -> Sample {
         let mut records = Vec::new();
         let mut take = |record: Record| {
-            records.push(record);
+            records.push(record.with_nested(given).into_owned());
             Ok(())
         };
         // What is wrong with the file is said when it is read.
         let source = Box::new(Cursor::new(head.to_vec()));
         drop(writing.each(source, &Findings::default(), &mut take));
-        records.retain(|record| !is_of_actor(record) && !is_of_feed(record));
+        records.retain(|record| !is_of_actor(record) && !feed::is_feed(record, given));
         Sample { writing, records }
     }
 
     /// Whether Squall's own readers know every name and every time in it.
     pub(super) fn is_own(&self) -> bool {
         let has = |name: &str| self.records.iter().any(|record| record.get(name).is_some());
-        // The requests of etcd's tests have a reader of their own.
-        if self.records.is_empty() || has("Input.Type") {
+        if self.needs_own_reader() {
             return true;
+        }
+        let lists_keys =
+            |record: &Record| record.get("key").is_some_and(|key| key.starts_with('['));
+        if self.writing == Writing::Json && self.records.iter().any(lists_keys) {
+            return false;
         }
         match self.writing {
             Writing::Table(_) | Writing::Logfmt | Writing::Calls => false,
@@ -103,6 +110,19 @@ impl Sample {
             }
             _ => self.has_own_events() && self.has_own_functions(),
         }
+    }
+
+    /// Whether the general reader cannot take the file: it has no records, or it has the requests of
+    /// etcd's tests.
+    pub(super) fn needs_own_reader(&self) -> bool {
+        self.records.is_empty() || self.records.iter().any(|it| it.get("Input.Type").is_some())
+    }
+
+    /// Whether every old name occurs, and no new name is taken by another field.
+    pub(super) fn can_take(&self, renames: &Renames) -> bool {
+        let has = |name: &str| self.records.iter().any(|record| record.get(name).is_some());
+        let is_renamed = |name: &str| renames.0.iter().any(|(old, _)| old == name);
+        renames.0.iter().all(|(old, new)| has(old) && (!has(new) || is_renamed(new)))
     }
 
     fn has_possible_key(&self) -> bool {
@@ -124,7 +144,7 @@ impl Sample {
     fn has_own_events(&self) -> bool {
         let is_known = |record: &Record| {
             record.get("value").is_none_or(|value| !value.starts_with("[["))
-                && record.fields.iter().all(|(name, _)| OF_EVENTS.contains(&name.as_str()))
+                && record.fields.iter().all(|(name, _)| EVENT_FIELDS.contains(&name.as_str()))
         };
         // What is missing in a line of ours is said by its reader.
         if self.records.iter().all(|record| is_known(record) && record.get("f").is_none()) {
@@ -178,11 +198,6 @@ fn is_of_actor(record: &Record) -> bool {
     record.get("process").map(words).is_some_and(|name| ACTORS.contains(&name.as_str()))
 }
 
-/// What a feed says has words of its own.
-fn is_of_feed(record: &Record) -> bool {
-    record.get("type") == Some("\"feed\"")
-}
-
 /// Whether a line is spelled as ours, right or wrong.
 fn is_own_event(record: &Record) -> bool {
     // A text which is not a time is refused by name.
@@ -217,7 +232,8 @@ fn functions_of(
 ) -> Result<Functions, question::Question> {
     let name =
         |record: &Record| layout.get(record, Role::F).filter(|name| *name != "null").map(words);
-    let names: BTreeSet<String> = records.iter().filter_map(name).collect();
+    let names = records.iter().filter_map(name).filter(|name| !given.ignores(name));
+    let names: BTreeSet<String> = names.collect();
     let sees_lists = |function: &str| {
         let of = records.iter().filter(|record| name(record).as_deref() == Some(function));
         let mut seen = of.filter_map(|record| {
@@ -243,6 +259,7 @@ pub(super) fn read(
     let mut layout =
         Layout::of(&sample.records, given).map_err(|question| question.asked(None, given))?;
     if !sample.has_tuples()
+        && !given.is_verbatim()
         && let Some(name) = possible_key(&layout, given, &sample.records)
     {
         let others = layout.names(Role::Key).map(str::to_owned).collect();
@@ -251,22 +268,29 @@ pub(super) fn read(
     }
     let functions = functions_of(&sample.records, &layout, given)
         .map_err(|question| question.asked(None, given))?;
-    if !layout.ignored.is_empty() {
-        let names: Vec<String> =
-            layout.ignored.iter().take(5).map(|name| question::shown(name)).collect();
-        findings.note(format!("fields that mean nothing here were ignored: {}", names.join(", ")));
-    }
     if sample.writing == Writing::Calls {
         findings.note("read as transactions, `r(key,value,session,transaction)`");
     }
     let is_table = matches!(sample.writing, Writing::Table(_) | Writing::Logfmt);
     let doubts = doubts::doubts(&layout, given, &sample.records);
-    let mut steps = Steps::new(&layout, functions, given, findings, is_table, doubts);
+    let mut steps = Steps::new(layout.clone(), functions, given, findings, is_table, doubts);
     let lines = match &sample.writing {
         Writing::Json => lines::read(source, &mut steps, findings, chunking)?,
+        Writing::Edn => {
+            // Extra fields are found by their line, so maps that share one get a number each.
+            let mut line = 0;
+            Writing::Edn.each(source, findings, &mut |record| {
+                line = record.line.max(line + 1);
+                steps.take(&record, line)
+            })?
+        }
         other => other.each(source, findings, &mut |record| steps.take(&record, record.line))?,
     };
     let doubted = std::mem::take(&mut steps.doubted);
-    findings.open(|open| open.doubted = doubted);
+    findings.open(|open| {
+        open.doubted = doubted;
+        open.has_translated_functions = true;
+        open.lacks_processes = !layout.has(Role::Process);
+    });
     join::history(steps, &layout, lines, findings)
 }

@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::clock::Stamp;
+use super::content::looks_like;
 use super::given::FieldNames;
-use super::layout::{Layout, looks_like};
+use super::layout::Layout;
 use super::record::{Record, words};
 use super::roles::Role;
 use super::words::{Meaning, SEE, Stage};

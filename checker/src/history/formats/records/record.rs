@@ -1,12 +1,12 @@
 //! A line of any file as names and values.
 
-use std::fmt;
+use std::borrow::Cow;
 
-use serde::Deserialize;
-use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::given::FieldNames;
 use super::roles::{Role, holder_side, plain};
+use crate::history::extra_fields::object_fields;
 use crate::history::formats::edn::Form;
 use crate::history::formats::edn::json::json_of;
 use crate::history::formats::keys::name_of;
@@ -23,26 +23,9 @@ pub(super) struct Record {
 }
 
 /// The fields of an object in their order.
-struct Fields<'a>(Vec<(String, &'a RawValue)>);
-
-impl<'de: 'a, 'a> Deserialize<'de> for Fields<'a> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct InOrder;
-        impl<'de> Visitor<'de> for InOrder {
-            type Value = Vec<(String, &'de RawValue)>;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut fields = Vec::new();
-                while let Some(field) = map.next_entry()? {
-                    fields.push(field);
-                }
-                Ok(fields)
-            }
-        }
-        deserializer.deserialize_map(InOrder).map(Fields)
-    }
+fn fields_of(json: &[u8]) -> serde_json::Result<Vec<(String, &RawValue)>> {
+    let fields = object_fields(json)?.into_iter();
+    Ok(fields.map(|(name, value)| (name.0.into_owned(), value)).collect())
 }
 
 /// The fields of an event of Porcupine's. Its value is what was asked or what was returned.
@@ -66,7 +49,7 @@ fn name_sides(fields: &mut [(String, &RawValue)]) {
 impl Record {
     /// The object of a line of JSON.
     pub(super) fn of_json(text: &[u8], line: u64) -> Result<Record, serde_json::Error> {
-        let Fields(mut fields) = serde_json::from_slice(text)?;
+        let mut fields = fields_of(text)?;
         if fields.len() == PORCUPINE.len() {
             name_sides(&mut fields);
         }
@@ -90,6 +73,9 @@ impl Record {
             // A key is named as people say it, `:k3` as `k3`.
             let value = match value.untagged() {
                 Form::Nil => "null".to_owned(),
+                keys @ (Form::Vector(_) | Form::List(_)) if role == Some(Role::Key) => {
+                    json_of(&keys)
+                }
                 key if role == Some(Role::Key) => {
                     serde_json::Value::from(name_of(&key)).to_string()
                 }
@@ -107,15 +93,35 @@ impl Record {
         if value.starts_with('{')
             && depth < 2
             && holder_side(&name).is_some()
-            && let Ok(Fields(inner)) = serde_json::from_str(value)
+            && let Ok(inner) = fields_of(value.as_bytes())
             && inner.iter().any(|(inner, _)| Role::of_field(inner).is_some())
         {
             for (inner, value) in inner {
+                let inner = inner.strip_prefix(':').unwrap_or(&inner);
                 self.take(format!("{name}.{inner}"), value.get(), depth + 1);
             }
             return;
         }
         self.fields.push((name, value.to_owned()));
+    }
+
+    /// The record with those objects opened in which the user names a field, as in `data.step`.
+    pub(super) fn with_nested(&self, given: &FieldNames) -> Cow<'_, Record> {
+        let mut record = Cow::Borrowed(self);
+        for path in given.field_names() {
+            for (dot, _) in path.match_indices('.') {
+                let is_outer = |(name, _): &(String, String)| *name == path[..dot];
+                let Some(index) = record.fields.iter().position(is_outer) else { continue };
+                let Ok(inner) = fields_of(record.fields[index].1.as_bytes()) else { continue };
+                let opened = |(name, value): (String, &RawValue)| {
+                    let name = name.strip_prefix(':').unwrap_or(&name);
+                    (format!("{}.{name}", &path[..dot]), value.get().to_owned())
+                };
+                let inner: Vec<(String, String)> = inner.into_iter().map(opened).collect();
+                record.to_mut().fields.splice(index..=index, inner);
+            }
+        }
+        record
     }
 
     /// The value of a field.

@@ -127,8 +127,8 @@ const KNOWN: [(Role, &[&str]); 17] = [
             "verb",
         ],
     ),
-    (Role::Key, &["key", "register", "object", "objectid", "variable"]),
-    (Role::Value, &["value", "val"]),
+    (Role::Key, &["key", "keys", "register", "object", "objectid", "variable"]),
+    (Role::Value, &["value", "values", "val"]),
     (Role::Index, &["index", "idx"]),
     (
         Role::Begin,

@@ -4,6 +4,7 @@ use rustc_hash::FxHashSet;
 
 use super::clock::{Stamp, unit_ns};
 use super::doubts::Doubt;
+use super::feed::{FeedLine, is_feed};
 use super::functions::Functions;
 use super::given::FieldNames;
 use super::layout::Layout;
@@ -11,14 +12,16 @@ use super::question::{Question, shown};
 use super::record::{Record, words};
 use super::roles::Role;
 use super::source::at;
-use super::words::{SEE, Stage, is_vague};
+use super::words::{SEE, Stage, is_no_error, is_vague};
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::event::EventType;
+use crate::history::extra_fields::ExtraFields;
 use crate::history::formats::interpret::MayHaveFailed;
 use crate::history::formats::text::Findings;
 use crate::history::names::Names;
 use crate::history::pairing::ACTORS;
 use crate::history::values::{DEPTH_MAX, ValueId, ValueTable};
+use crate::history::vocabulary::{Term, reports_absence};
 
 /// No name.
 pub(super) const NONE: u32 = u32::MAX;
@@ -46,7 +49,7 @@ pub(super) struct Step {
 
 /// The steps of a file.
 pub(super) struct Steps<'a> {
-    layout: &'a Layout,
+    layout: Layout,
     pub(super) given: &'a FieldNames,
     findings: &'a Findings,
     functions: Functions,
@@ -57,6 +60,8 @@ pub(super) struct Steps<'a> {
     pub(super) steps: Vec<Step>,
     pub(super) names: Names,
     pub(super) values: ValueTable,
+    pub(super) extra_fields: ExtraFields,
+    pub(super) feed_lines: Vec<FeedLine>,
     /// The times whose unit is coarser than that of others, and by how much.
     factors: Vec<(Role, i128)>,
     skipped: Option<(u64, u64)>,
@@ -69,7 +74,7 @@ pub(super) struct Steps<'a> {
 
 impl<'a> Steps<'a> {
     pub(super) fn new(
-        layout: &'a Layout,
+        layout: Layout,
         functions: Functions,
         given: &'a FieldNames,
         findings: &'a Findings,
@@ -82,17 +87,19 @@ impl<'a> Steps<'a> {
             lines: FxHashSet::default(),
         });
         let factor = |role: Role| {
-            let factor = unit_ns(layout.name(role))? / unit_ns(layout.clock())?;
+            let factor = layout.factor(layout.name(role));
             (factor > 1).then_some((role, factor))
         };
         let times = [Role::Time, Role::Begin, Role::End, Role::Duration];
         Steps {
             factors: times.into_iter().filter_map(factor).collect(),
+            are_whole: !layout.has(Role::Type),
             layout,
             given,
             findings,
             functions,
-            are_whole: !layout.has(Role::Type),
+            extra_fields: ExtraFields::default(),
+            feed_lines: Vec::new(),
             empty_is_null,
             steps: Vec::new(),
             names: Names::default(),
@@ -110,6 +117,12 @@ impl<'a> Steps<'a> {
     /// With the line, if it says something that nobody can read.
     pub(super) fn take(&mut self, record: &Record, line: u64) -> Result<(), ReadError> {
         self.line = line;
+        let record = &*record.with_nested(self.given);
+        if is_feed(record, self.given) {
+            self.feed_lines.push(FeedLine::new(record, line, &self.layout, self.given)?);
+            return Ok(());
+        }
+        self.layout.adopt_new_fields(record, self.given);
         let text = |role: Role| self.layout.get(record, role).filter(|value| *value != "null");
         let process = text(Role::Process).map(words);
         let f = text(Role::F).map(words);
@@ -123,7 +136,8 @@ impl<'a> Steps<'a> {
         // What the nemesis did has words of its own.
         let is_mark = process.as_deref().is_some_and(|name| ACTORS.contains(&name));
         let f = match f {
-            Some(f) if is_mark => Some(f),
+            // Normalisation drops the operations of an ignored function.
+            Some(f) if is_mark || self.given.ignores(&f) => Some(f),
             Some(f) => Some(self.function(f, line)?),
             None => None,
         };
@@ -143,6 +157,10 @@ impl<'a> Steps<'a> {
             }
         }
         let (argument, result) = self.asked_and_seen(record, f.as_deref(), stage)?;
+        if !is_mark {
+            self.keep_extra_fields(record, f.as_deref());
+        }
+        let text = |role: Role| self.layout.get(record, role).filter(|value| *value != "null");
         let index = text(Role::Index).and_then(|index| words(index).parse().ok());
         let name = |role: Role| text(role).map(words);
         let (id, key, node) = (name(Role::Id), self.layout.key(record), name(Role::Node));
@@ -168,9 +186,32 @@ impl<'a> Steps<'a> {
         Ok(())
     }
 
+    /// Stores the fields that a [`Step`] does not hold.
+    fn keep_extra_fields(&mut self, record: &Record, f: Option<&str>) {
+        for (name, value) in &record.fields {
+            let is_kept = match self.layout.role(name) {
+                _ if self.given.is_verbatim() || self.given.term(name).is_some() => true,
+                None => true,
+                Some(Role::Expected) => f != Some("cas"),
+                Some(Role::Key) => value.starts_with('['),
+                Some(Role::Outcome) => self.is_answer(&words(value)),
+                Some(_) => false,
+            };
+            if is_kept {
+                self.extra_fields.push(self.line, name, value);
+            }
+        }
+    }
+
+    /// Whether a status or an error reports an absent key or a condition that did not hold.
+    fn is_answer(&self, word: &str) -> bool {
+        self.given.term(word).or_else(|| Term::from_answer(word)).is_some()
+    }
+
     /// Says what was left out.
     pub(super) fn conclude(&mut self) {
         let Some((first, count)) = self.skipped else { return };
+        self.findings.open(|open| open.skipped_line = Some(first));
         self.findings.note(match count {
             1 => format!("line {first} is not an operation and was ignored"),
             _ => {
@@ -230,13 +271,16 @@ impl<'a> Steps<'a> {
         if matches!(stage, Some(Stage::Begun | Stage::Ended(_))) {
             return Ok(stage.unwrap_or(Stage::Begun));
         }
-        let has_error = || {
+        let error = || {
             let error = self.layout.get(record, Role::Error).map(words);
-            error.is_some_and(|error| !matches!(error.as_str(), "" | "null" | "false" | "nil"))
+            error.filter(|error| !is_no_error(error))
         };
-        Ok(match of(Role::Outcome)? {
-            Some(outcome @ Stage::Ended(_)) => outcome,
-            _ if has_error() => Stage::Ended(EventType::Info),
+        Ok(match (of(Role::Outcome)?, error()) {
+            (Some(outcome @ Stage::Ended(_)), _) => outcome,
+            (_, Some(error)) => match self.given.stage(&error) {
+                Some(outcome @ Stage::Ended(_)) => outcome,
+                _ => Stage::Ended(EventType::Info),
+            },
             _ => Stage::Returned,
         })
     }
@@ -297,13 +341,15 @@ impl<'a> Steps<'a> {
     ) -> Result<(ValueId, ValueId), ReadError> {
         let get = |role: Role| self.layout.get(record, role);
         let too_deep = |_| at(self.line, ReadErrorKind::ValueTooDeep { limit: DEPTH_MAX });
-        let (value, argument, result) = (get(Role::Value), get(Role::Argument), get(Role::Result));
+        let (value, result) = (get(Role::Value), get(Role::Result));
+        let is_write = matches!(f, Some("write" | "put"));
+        let argument =
+            get(Role::Argument).or(get(Role::New).filter(|_| is_write && value.is_none()));
         let pair = get(Role::Expected).zip(get(Role::New).or(argument).or(value));
         let pair = pair.filter(|_| f == Some("cas")).map(|(old, new)| format!("[{old},{new}]"));
         let is_seen = f.is_some_and(|f| SEE.contains(&f));
         let is_txn = f == Some("txn") || f.is_none();
         let (asked, seen) = match stage {
-            _ if f == Some("delete") => (Some("null"), None),
             Stage::Begun => (pair.as_deref().or(argument).or(value), None),
             // An answer in a field of its own is not the value that a write wrote. `false` refuses.
             _ if f == Some("write") => {
@@ -315,8 +361,20 @@ impl<'a> Steps<'a> {
             _ if is_seen && result.is_none() => (argument, value),
             _ => (argument.or(value), result.or(value)),
         };
-        let seen =
-            seen.or((self.empty_is_null && is_seen && stage != Stage::Begun).then_some("null"));
+        let is_absent = || {
+            let mut answers = [Role::Outcome, Role::Error].into_iter().filter_map(get);
+            answers.any(|answer| self.is_answer(&words(answer)))
+                || record.fields.iter().any(|(name, value)| {
+                    reports_absence(name, value) || self.given.term(name) == Some(Term::Found)
+                })
+        };
+        // A model of the user's finds the values among the fields, whatever they are called.
+        let is_verbatim = self.given.is_verbatim();
+        let seen = seen.or_else(|| {
+            let needs_none = is_verbatim || self.empty_is_null || is_absent();
+            (is_seen && stage != Stage::Begun && needs_none).then_some("null")
+        });
+        let asked = asked.or(is_verbatim.then_some("null"));
         let mut intern = |json: Option<&str>| match json {
             Some(json) => self.values.intern(json).map_err(too_deep),
             None => Ok(ValueId::NONE),

@@ -2,6 +2,7 @@
 
 use super::roles::plain;
 use crate::history::event::EventType;
+use crate::history::vocabulary::Term;
 
 /// What a line says of its operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +82,13 @@ const STAGES: [(Stage, &[&str]); 5] = [
 
 /// Whether a word may also mean that nothing happened, or that something did.
 pub(super) fn is_vague(word: &str) -> bool {
-    matches!(plain(word).as_str(), "error" | "false") || class_of_http(word) == Some(4)
+    matches!(plain(word).as_str(), "error" | "false")
+        || class_of_http(word) == Some(4) && Term::from_answer(word).is_none()
+}
+
+/// Whether the content of an error field says that there was no error.
+pub(super) fn is_no_error(word: &str) -> bool {
+    matches!(plain(word).as_str(), "" | "null" | "false" | "nil" | "none" | "ok" | "success" | "0")
 }
 
 /// The first digit of a status of HTTP that ends a request: 2, 4 or 5.
@@ -98,6 +105,10 @@ impl Stage {
         if let Some(class) = class_of_http(word) {
             let kind = if class == 2 { EventType::Ok } else { EventType::Info };
             return Some(Stage::Ended(kind));
+        }
+        // Normalisation knows for which operations these are answers.
+        if Term::from_answer(word).is_some() {
+            return Some(Stage::Ended(EventType::Info));
         }
         let plain = plain(word);
         STAGES.iter().find(|(_, words)| words.contains(&plain.as_str())).map(|(stage, _)| *stage)

@@ -23,6 +23,14 @@ pub(in crate::history::formats) struct Open {
     pub(in crate::history::formats) time_field: Option<String>,
     /// A field that may name the objects, or a part of their names.
     pub(in crate::history::formats) possible_key: Option<PossibleKey>,
+    /// Whether the times are plain numbers whose unit nothing names.
+    pub(in crate::history::formats) lacks_unit: bool,
+    /// Whether no field names the process.
+    pub(in crate::history::formats) lacks_processes: bool,
+    /// The first line that was skipped because it is not an operation.
+    pub(in crate::history::formats) skipped_line: Option<u64>,
+    /// Whether the reader has translated the names of the functions.
+    pub(in crate::history::formats) has_translated_functions: bool,
     /// Operations that may have failed.
     pub(in crate::history::formats) doubted: Vec<MayHaveFailed>,
 }
@@ -68,7 +76,7 @@ impl Findings {
     }
 
     /// The file is refused, whatever its reader says.
-    pub(super) fn refuse(&self, refusal: ReadError) {
+    pub(in crate::history::formats) fn refuse(&self, refusal: ReadError) {
         self.found().refusal.get_or_insert(refusal);
     }
 

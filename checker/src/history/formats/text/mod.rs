@@ -92,7 +92,11 @@ impl<'a> Text<'a> {
         Text::peek(Box::new(Forms::new(self.into_source(), findings)))
     }
 
-    fn peek(mut source: Source<'a>) -> io::Result<Text<'a>> {
+    /// The text of a source that is plain already.
+    ///
+    /// # Errors
+    /// If its start cannot be read.
+    pub(super) fn peek(mut source: Source<'a>) -> io::Result<Text<'a>> {
         // Most files are short, and one that is asked for little gives it in many pieces.
         let mut head = Vec::with_capacity(*READ_BYTES.start());
         source.by_ref().take(HEAD_BYTES as u64).read_to_end(&mut head)?;

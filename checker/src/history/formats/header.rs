@@ -1,0 +1,34 @@
+//! The header of a file that Squall did not record.
+//!
+//! It is taken off before the format is detected, so that it cannot change how the rest is read. It
+//! may therefore stand before JSON, EDN or a table, and it may be printed over several lines.
+
+use super::text::Text;
+use crate::history::mark::Header;
+use crate::history::read::FORMAT_VERSION;
+
+/// Removes such a header from the start of the text and returns it. Its line ends stay, so that the
+/// other lines keep their numbers. A header that cannot be read is left for the reader to report.
+pub(super) fn take_foreign(text: &mut Text<'_>) -> Option<Header> {
+    let head = &text.head;
+    let start = memchr::memchr(b'{', head)?;
+    let is_preamble = |line: &[u8]| {
+        let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line).trim_ascii();
+        matches!(line, [] | [b'['] | [b'#' | b';', ..] | [b'/', b'/', ..] | [b'`', b'`', b'`', ..])
+    };
+    memchr::memmem::find(&head[start..], b"\"squall_history\"")?;
+    head[..start].split(|byte| *byte == b'\n').all(is_preamble).then_some(())?;
+    let mut objects = serde_json::Deserializer::from_slice(&head[start..]).into_iter::<Header>();
+    let header = objects.next()?.ok()?;
+    if header.is_recorded() || header.squall_history != FORMAT_VERSION {
+        return None;
+    }
+    let mut end = start + objects.byte_offset();
+    let rest = head[end..].trim_ascii_start();
+    if rest.starts_with(b",") {
+        end = head.len() - rest.len() + 1;
+    }
+    let n_line_ends = memchr::memchr_iter(b'\n', &head[start..end]).count();
+    text.head.splice(start..end, std::iter::repeat_n(b'\n', n_line_ends));
+    Some(header)
+}

@@ -1,0 +1,137 @@
+//! Gives the fields that `--fields` names their names in Squall's format, while the file is read.
+//!
+//! A file that differs from Squall's or Jepsen's format only in its names then takes the same reader
+//! as one in that format, so renaming a field cannot change a verdict.
+
+use std::io::{self, BufRead, BufReader, Cursor, Read};
+
+use super::edn::Form;
+use super::edn::reader::{Item, Reader};
+use super::text::{Findings, Source};
+use crate::history::extra_fields::object_fields;
+use crate::history::read::LINE_BYTES_MAX;
+
+/// New names by old ones. `data.op` is the field `op` of the object `data`.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Renames(pub(super) Vec<(String, &'static str)>);
+
+impl Renames {
+    fn new_name<'a>(&self, path: &'a str) -> &'a str {
+        self.0.iter().find(|(old, _)| old == path).map_or(path, |(_, new)| new)
+    }
+
+    /// Whether a field within this one is renamed.
+    fn opens(&self, path: &str) -> bool {
+        let is_within = |old: &str| old.strip_prefix(path).is_some_and(|it| it.starts_with('.'));
+        self.0.iter().any(|(old, _)| is_within(old))
+    }
+
+    fn push_json(&self, object: &[u8], prefix: &str, out: &mut Vec<String>) -> Option<()> {
+        for (name, value) in object_fields(object).ok()? {
+            let path = format!("{prefix}{}", name.as_str());
+            if value.get().starts_with('{') && self.opens(&path) {
+                self.push_json(value.get().as_bytes(), &format!("{path}."), out)?;
+            } else {
+                out.push(format!("{}:{value}", serde_json::Value::from(self.new_name(&path))));
+            }
+        }
+        Some(())
+    }
+
+    fn push_edn(&self, pairs: Vec<(Form, Form)>, prefix: &str, out: &mut Vec<(Form, Form)>) {
+        for (name, value) in pairs {
+            let Some(path) = name.as_name().map(|name| format!("{prefix}{name}")) else {
+                out.push((name, value));
+                continue;
+            };
+            match value {
+                Form::Map(inner) if self.opens(&path) => {
+                    self.push_edn(inner, &format!("{path}."), out);
+                }
+                value if prefix.is_empty() && self.new_name(&path) == path => {
+                    out.push((name, value))
+                }
+                value => out.push((Form::Keyword(self.new_name(&path).to_owned()), value)),
+            }
+        }
+    }
+
+    /// JSON with one object a line, renamed. A line that is not an object stays as it is.
+    pub(super) fn json<'a>(self, source: Source<'a>) -> Source<'a> {
+        let mut source = BufReader::new(source);
+        pieces(move || {
+            let mut line = Vec::new();
+            source.by_ref().take(LINE_BYTES_MAX as u64 + 2).read_until(b'\n', &mut line)?;
+            let mut fields = Vec::new();
+            Ok(match self.push_json(&line, "", &mut fields) {
+                Some(()) => format!("{{{}}}\n", fields.join(",")).into_bytes(),
+                None => line,
+            })
+        })
+    }
+
+    /// EDN, renamed, with each map on the line on which it began. A syntax error refuses the file.
+    pub(super) fn edn<'a>(self, source: Source<'a>, findings: &Findings) -> Source<'a> {
+        let mut reader = Reader::new(BufReader::new(source), 1);
+        let (findings, mut closer, mut line) = (findings.clone(), None, 1);
+        let mut next = move || {
+            while let Some(byte) = reader.skip_blank()? {
+                if closer.is_none() && matches!(byte, b'[' | b'(') {
+                    closer = Some(if byte == b'[' { b']' } else { b')' });
+                    reader.bump(byte)?;
+                    continue;
+                }
+                reader.renew_bound();
+                let start = reader.line;
+                let form = match reader.item(closer, 0)? {
+                    Item::Form(form) => form.untagged(),
+                    Item::Close => {
+                        closer = None;
+                        continue;
+                    }
+                    Item::End => break,
+                };
+                let form = match form {
+                    Form::Map(pairs) => {
+                        let mut renamed = Vec::new();
+                        self.push_edn(pairs, "", &mut renamed);
+                        Form::Map(renamed)
+                    }
+                    other => other,
+                };
+                let gap = "\n".repeat(start.saturating_sub(line) as usize);
+                line = line.max(start);
+                return Ok(format!("{gap}{form} ").into_bytes());
+            }
+            Ok(Vec::new())
+        };
+        pieces(move || {
+            Ok(next().unwrap_or_else(|error| {
+                findings.refuse(error);
+                Vec::new()
+            }))
+        })
+    }
+}
+
+/// A source of the pieces that `next` returns, up to the first empty one.
+fn pieces<'a>(next: impl FnMut() -> io::Result<Vec<u8>> + Send + 'a) -> Source<'a> {
+    struct Pieces<F> {
+        next: Option<F>,
+        current: Cursor<Vec<u8>>,
+    }
+    impl<F: FnMut() -> io::Result<Vec<u8>>> Read for Pieces<F> {
+        fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+            let mut count = self.current.read(into)?;
+            while let Some(next) = self.next.as_mut().filter(|_| count < into.len()) {
+                self.current = Cursor::new(next()?);
+                if self.current.get_ref().is_empty() {
+                    self.next = None;
+                }
+                count += self.current.read(&mut into[count..])?;
+            }
+            Ok(count)
+        }
+    }
+    Box::new(Pieces { next: Some(next), current: Cursor::default() })
+}

@@ -1,0 +1,110 @@
+//! Chooses the reader of a file: the fast one of a format that Squall knows, or the general one for
+//! [records](super::records) with any names. Only the start of the file decides.
+
+use super::detect::{Notation, has_header};
+use super::edn::keywords::has_usual_keywords;
+use super::records::{Sample, Writing};
+use super::rename::Renames;
+use super::text::{Findings, Text};
+use super::{FieldNames, Format, foreign};
+use crate::history::error::ReadErrorKind;
+
+/// How much of a file tells whether its names are those of a known format.
+const SAMPLE_BYTES: usize = 8 << 10;
+
+/// A file on its way to a reader.
+pub(super) enum Route<'a> {
+    /// It has the names of a known format.
+    Known(Text<'a>),
+    /// It has other names.
+    Records(Text<'a>, Sample, Format),
+}
+
+/// The reader for a text, with the names and the format that the user gave.
+///
+/// # Errors
+/// If the text cannot be read, or if the user names fields of a format whose names are fixed.
+pub(super) fn choose<'a>(
+    text: Text<'a>,
+    given: &FieldNames,
+    asked: Option<Format>,
+    findings: &Findings,
+) -> Result<Route<'a>, ReadErrorKind> {
+    let notation = Notation::of(&text.head);
+    let is_fixed =
+        has_header(&text.head) || matches!(notation, Notation::Binary | Notation::JepsenLog);
+    if is_fixed && given.names_columns() {
+        let message = "the fields of this file have fixed names: leave them out of `--fields`";
+        return Err(ReadErrorKind::Meaning(message.into()));
+    }
+    let is_named = given.needs_records();
+    if is_fixed || (asked.is_some() && !is_named) || foreign::named(&text.head).is_some() {
+        return Ok(Route::Known(text));
+    }
+    let (writing, format) = match notation {
+        Notation::Json => (Writing::Json, Format::Squall),
+        Notation::Edn => (Writing::Edn, Format::Edn),
+        _ => match Writing::of_text(&text.head, !given.is_empty()) {
+            Some(writing) => (writing, Format::Squall),
+            None => return Ok(Route::Known(text)),
+        },
+    };
+    let start = &text.head[..SAMPLE_BYTES.min(text.head.len())];
+    let keeps_names = given.is_verbatim() && writing == Writing::Json;
+    if !is_named && is_known(&writing, start, keeps_names)? {
+        return Ok(Route::Known(text));
+    }
+    let sample = sample(&writing, &text.head, given)?;
+    let renames = given.renames().filter(|renames| !keeps_names && sample.can_take(renames));
+    if let Some(renames) = renames {
+        // Whatever is wrong with the file is reported when all of it is read.
+        let trial = renamed(Text::of(start.to_vec()), &writing, &renames, &Findings::default())?;
+        if !trial.head.is_empty() && is_known(&writing, &trial.head, false)? {
+            return Ok(Route::Known(renamed(text, &writing, &renames, findings)?));
+        }
+    }
+    let text = match notation {
+        Notation::Json => text.objects_unchanged(findings)?,
+        Notation::Edn => text.forms(findings)?,
+        _ => text,
+    };
+    Ok(Route::Records(text, sample, format))
+}
+
+fn renamed<'a>(
+    text: Text<'a>,
+    writing: &Writing,
+    renames: &Renames,
+    findings: &Findings,
+) -> std::io::Result<Text<'a>> {
+    let renames = renames.clone();
+    Text::peek(match writing {
+        Writing::Json => renames.json(text.objects_unchanged(findings)?.into_source()),
+        Writing::Edn => renames.edn(text.forms(findings)?.into_source(), findings),
+        _ => Box::new(std::io::empty()),
+    })
+}
+
+/// Whether a fast reader knows every name in these first bytes.
+fn is_known(writing: &Writing, start: &[u8], keeps_names: bool) -> Result<bool, ReadErrorKind> {
+    let has = |piece: &[u8]| memchr::memmem::find(start, piece).is_some();
+    let is_usual_edn = *writing == Writing::Edn
+        && [&b":invoke"[..], b":process"].into_iter().all(has)
+        && !has(b":time \"")
+        && has_usual_keywords(start);
+    if is_usual_edn {
+        return Ok(true);
+    }
+    let sample = sample(writing, start, &FieldNames::default())?;
+    Ok(if keeps_names { sample.needs_own_reader() } else { sample.is_own() })
+}
+
+fn sample(writing: &Writing, start: &[u8], given: &FieldNames) -> Result<Sample, ReadErrorKind> {
+    let objects = match writing {
+        Writing::Json => {
+            Some(Text::of(start.to_vec()).objects_unchanged(&Findings::default())?.head)
+        }
+        _ => None,
+    };
+    Ok(Sample::of(writing.clone(), objects.as_deref().unwrap_or(start), given))
+}

@@ -1,0 +1,231 @@
+//! The names of fields and answers that change what an operation of a key-value store means.
+//!
+//! `docs/formats.md` has the same table, and a test compares the two. Names are compared without
+//! case and punctuation, so `If-Match` and `ifMatch` are `if_match`.
+
+/// What a field or an answer means.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Term {
+    /// Field: the change applies only if the key holds this value.
+    Expected,
+    /// Field: only if the key's value has this ETag or version.
+    IfMatch,
+    /// Field: the same for versions that count the writes of a key, from 0.
+    IfVersion,
+    /// Field: only if the key is absent.
+    IfAbsent,
+    /// Field: only if the key exists.
+    IfPresent,
+    /// Field: the ETag or version that the store returned.
+    Tag,
+    /// Field: whether a read or a delete found the key.
+    Found,
+    /// Field: whether a delete removed something, how many keys, or the value that it removed.
+    Deleted,
+    /// Field: what a delete returned is only an acknowledgement.
+    Ack,
+    /// Field: the key may expire after so many seconds.
+    Ttl,
+    /// Field: the same in milliseconds.
+    TtlMs,
+    /// Field: the key may expire at any time.
+    Lease,
+    /// Field: the first key of a range, where it is not the operation's key.
+    RangeStart,
+    /// Field: the first key after a range.
+    RangeEnd,
+    /// Field: the last key of a range.
+    RangeLast,
+    /// Field: the prefix of a range, or `true` if the operation's key is the prefix.
+    Prefix,
+    /// Field: how many keys a range read returns at most.
+    Limit,
+    /// Field: several keys on which one operation acts.
+    Keys,
+    /// Field: groups operations into transactions.
+    Transaction,
+    /// Answer: a read or a delete found no such key.
+    Absent,
+    /// Answer: the condition of a change did not hold.
+    Mismatch,
+    /// Value of an `Expected` field that stands for no condition.
+    NoCondition,
+    /// The unit of times whose field does not name one.
+    Unit,
+}
+
+/// Each term, its word in `--fields`, and the names that are recognised without that option.
+pub(crate) const TABLE: [(Term, &str, &[&str]); 23] = [
+    (
+        Term::Expected,
+        "expected",
+        &["expected", "expect", "expected_value", "old", "old_value", "prev_value", "if_value"],
+    ),
+    (
+        Term::IfMatch,
+        "if_match",
+        &[
+            "if_match",
+            "if_generation_match",
+            "if_version",
+            "if_revision",
+            "expected_etag",
+            "expected_version",
+            "expected_revision",
+            "prev_version",
+            "prev_revision",
+            "prev_index",
+        ],
+    ),
+    (Term::IfVersion, "if_version", &[]),
+    (
+        Term::IfAbsent,
+        "if_absent",
+        &["if_none_match", "nx", "if_absent", "if_not_exists", "create_only"],
+    ),
+    (Term::IfPresent, "if_present", &["xx", "if_exists", "if_present"]),
+    (
+        Term::Tag,
+        "tag",
+        &["etag", "version", "new_version", "generation", "mod_revision", "revision"],
+    ),
+    (Term::Found, "found", &["found", "exists", "existed", "present", "hit"]),
+    (Term::Deleted, "deleted", &["deleted", "removed", "deleted_count"]),
+    (Term::Ack, "ack", &[]),
+    (Term::Ttl, "ttl", &["ttl", "ex", "ttl_s", "ttl_sec", "ttl_seconds", "expires_in"]),
+    (Term::TtlMs, "ttl_ms", &["px", "ttl_ms", "ttl_millis"]),
+    (
+        Term::Lease,
+        "lease",
+        &["lease", "lease_id", "ephemeral", "expire", "expires", "expiry", "expires_at", "exat"],
+    ),
+    (Term::RangeStart, "range_start", &["range_start", "start_key", "from_key"]),
+    (Term::RangeEnd, "range_end", &["range_end", "end_key", "to_key"]),
+    (Term::RangeLast, "range_last", &["range_last", "last_key"]),
+    (Term::Prefix, "prefix", &["prefix", "with_prefix"]),
+    (Term::Limit, "limit", &["limit", "max_keys"]),
+    (Term::Keys, "keys", &["keys"]),
+    (
+        Term::Transaction,
+        "transaction",
+        &["txn", "txn_id", "tx", "tx_id", "xid", "transaction", "transaction_id"],
+    ),
+    (
+        Term::Absent,
+        "absent",
+        &[
+            "404",
+            "not_found",
+            "NoSuchKey",
+            "ErrNoKey",
+            "ErrNotFound",
+            "key_not_found",
+            "ErrKeyNotFound",
+            "key_does_not_exist",
+            "BlobNotFound",
+            "NoNode",
+            "ENOENT",
+        ],
+    ),
+    (
+        Term::Mismatch,
+        "mismatch",
+        &[
+            "412",
+            "mismatch",
+            "PreconditionFailed",
+            "ConditionNotMet",
+            "ConditionalCheckFailed",
+            "ConditionalCheckFailedException",
+            "ErrVersion",
+            "BadVersion",
+            "version_mismatch",
+            "AlreadyExists",
+            "KeyExists",
+            "NodeExists",
+        ],
+    ),
+    (Term::NoCondition, "no_condition", &[]),
+    (Term::Unit, "unit", &[]),
+];
+
+impl Term {
+    /// The term that a user names with this word in `--fields`.
+    pub(crate) fn from_option(word: &str) -> Option<Term> {
+        TABLE.iter().find(|(_, option, _)| *option == word).map(|(term, ..)| *term)
+    }
+
+    /// Its word in `--fields`.
+    pub(crate) fn option(self) -> &'static str {
+        TABLE.iter().find(|(term, ..)| *term == self).map_or("", |(_, option, _)| option)
+    }
+
+    /// Whether `--fields` gives it the name of a field, and not a word or a value.
+    pub(crate) fn is_field(self) -> bool {
+        !matches!(self, Term::Absent | Term::Mismatch | Term::NoCondition | Term::Unit)
+    }
+
+    /// The meaning of a field with this name. `request.ttl` is `ttl`.
+    pub(crate) fn from_field(name: &str) -> Option<Term> {
+        Term::find(name.rsplit('.').next().unwrap_or(name), true)
+    }
+
+    /// The meaning of a status or an error: `NoSuchKey`, `NoSuchKey: it does not exist`, `404 Not
+    /// Found`.
+    pub(crate) fn from_answer(text: &str) -> Option<Term> {
+        let code =
+            text.split_once(' ').map(|(code, _)| code).filter(|it| it.parse::<u16>().is_ok());
+        let starts = [Some(text), text.split_once(':').map(|(start, _)| start), code];
+        starts.into_iter().flatten().find_map(|start| Term::find(start, false))
+    }
+
+    fn find(name: &str, is_field: bool) -> Option<Term> {
+        let rows = TABLE.iter().filter(|(term, ..)| term.is_field() == is_field);
+        let mut rows = rows.filter(|(_, _, names)| names.iter().any(|it| same_name(it, name)));
+        rows.next().map(|(term, ..)| *term)
+    }
+}
+
+/// Whether two names are equal apart from case and punctuation.
+pub(crate) fn same_name(one: &str, other: &str) -> bool {
+    fn letters(name: &str) -> impl Iterator<Item = u8> {
+        name.bytes().filter(|it| !it.is_ascii() || it.is_ascii_alphanumeric())
+    }
+    letters(one)
+        .map(|it| it.to_ascii_lowercase())
+        .eq(letters(other).map(|it| it.to_ascii_lowercase()))
+}
+
+/// Whether a field says that the key was not found.
+pub(crate) fn reports_absence(name: &str, json: &str) -> bool {
+    matches!(json, "false" | "0") && Term::from_field(name) == Some(Term::Found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_found_in_any_spelling_and_other_names_are_not() {
+        assert_eq!(Term::from_field("If-None-Match"), Some(Term::IfAbsent));
+        assert_eq!(Term::from_field("request.rangeEnd"), Some(Term::RangeEnd));
+        for answer in ["NOT_FOUND", "404 Not Found", "NoSuchKey: gone", "key not found"] {
+            assert_eq!(Term::from_answer(answer), Some(Term::Absent), "{answer}");
+        }
+        for other in ["NoSuchBucket", "host not found", "4040", "ttl", ""] {
+            assert_eq!(Term::from_answer(other), None, "{other}");
+        }
+        assert_eq!([Term::from_field("latency"), Term::from_field("not_found")], [None, None]);
+    }
+
+    #[test]
+    fn the_manual_has_the_same_table() {
+        let manual = include_str!("../../../docs/formats.md");
+        for (_, option, names) in TABLE {
+            let names: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
+            let names = if names.is_empty() { "–".to_owned() } else { names.join(", ") };
+            let row = format!("| `{option}` | {names} |");
+            assert!(manual.contains(&row), "docs/formats.md lacks the row {row}");
+        }
+    }
+}
