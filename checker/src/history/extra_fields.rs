@@ -59,6 +59,18 @@ impl ExtraFields {
         self.names.iter()
     }
 
+    /// Each name with the first value that it has.
+    pub(crate) fn first_values(&self) -> impl Iterator<Item = (&str, &str)> {
+        let mut is_seen = vec![false; self.names.len()];
+        let firsts =
+            self.entries.iter().filter(move |it| !std::mem::replace(&mut is_seen[it.name], true));
+        firsts.map(|entry| self.field(entry))
+    }
+
+    fn field(&self, entry: &Entry) -> (&str, &str) {
+        (self.names.get(entry.name).unwrap_or_default(), &self.texts[entry.start..entry.end])
+    }
+
     /// The lines and times of the ends with an unknown outcome.
     pub(super) fn info_times(&self) -> &[(u64, u64)] {
         &self.info_times
@@ -66,9 +78,10 @@ impl ExtraFields {
 
     fn of_line(&self, line: u64) -> impl Iterator<Item = (&str, &str)> {
         let first = self.entries.partition_point(|entry| entry.line < line);
-        self.entries[first..].iter().take_while(move |entry| entry.line == line).map(|entry| {
-            (self.names.get(entry.name).unwrap_or_default(), &self.texts[entry.start..entry.end])
-        })
+        self.entries[first..]
+            .iter()
+            .take_while(move |entry| entry.line == line)
+            .map(|it| self.field(it))
     }
 
     /// The fields of an operation's invocation, then those of its completion.
@@ -94,6 +107,11 @@ impl History {
     /// The JSON text of one such field. The completion's value overrides the invocation's.
     pub fn extra_field(&self, operation: &Operation, name: &str) -> Option<&str> {
         self.extra_fields(operation).filter(|(field, _)| *field == name).last().map(|it| it.1)
+    }
+
+    /// The names of all such fields in the file.
+    pub fn extra_field_names(&self) -> impl Iterator<Item = &str> {
+        self.values.extra_fields.iter().flat_map(|fields| fields.names())
     }
 
     /// Attaches the extra fields of the file that this history was read from.

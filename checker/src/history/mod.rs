@@ -30,6 +30,7 @@ use self::operation::{Function, Operation};
 use self::pairing::ACTORS;
 use self::values::{ValueId, ValueTable};
 
+pub(crate) mod annotations;
 pub mod binary;
 pub mod build;
 mod chunks;
@@ -292,17 +293,32 @@ fn with_plain_fractions(text: &str) -> Cow<'_, str> {
     Cow::Owned(plain)
 }
 
-/// A null is the whole text or one whole item of a list.
+/// Null stands for the initial value, and `REAL_NULL` for null.
 fn with_initial(text: &str, initial: &str) -> String {
-    const REAL: &str = "{\"nil\":null}";
-    if text == "null" {
-        return initial.to_owned();
-    }
-    let pieces = text.split(REAL).map(|piece| {
-        let piece = piece.replace("[null,", &format!("[{initial},"));
-        piece.replace(",null]", &format!(",{initial}]"))
-    });
+    let pieces = text.split(formats::interpret::REAL_NULL).map(|it| replace_nulls(it, initial));
     pieces.collect::<Vec<_>>().join("null")
+}
+
+/// JSON text with something else in place of each null. Strings stay as they are.
+pub(crate) fn replace_nulls<'a>(json: &'a str, replacement: &str) -> Cow<'a, str> {
+    if !json.contains("null") {
+        return Cow::Borrowed(json);
+    }
+    let (mut replaced, mut copied) = (String::new(), 0);
+    let (mut in_string, mut is_escaped) = (false, false);
+    for (index, byte) in json.bytes().enumerate() {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => in_string = !in_string,
+            b'n' if !in_string && json[index..].starts_with("null") => {
+                replaced.extend([&json[copied..index], replacement]);
+                copied = index + "null".len();
+            }
+            _ => {}
+        }
+    }
+    Cow::Owned(replaced + &json[copied..])
 }
 
 #[cfg(test)]

@@ -147,6 +147,16 @@ impl Operation {
         (self.complete_line != 0).then_some(u64::from(self.complete_line))
     }
 
+    /// The same operation with an unknown outcome.
+    pub(crate) fn without_outcome(self) -> Operation {
+        Operation {
+            outcome: Outcome::Unknown,
+            returned_ns: NEVER_NS,
+            observed: ValueId::NONE,
+            ..self
+        }
+    }
+
     /// Whether the file ends before its completion: its outcome is unknown, like that of an `info`.
     pub fn is_open(&self) -> bool {
         self.complete_line == 0

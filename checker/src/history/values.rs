@@ -8,11 +8,13 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
 
+use super::annotations::Annotations;
 use super::extra_fields::ExtraFields;
 
 /// A value: equal ids of one history are equal values.
@@ -95,7 +97,7 @@ const SMALL: std::ops::Range<i64> = -(1 << (HALF_BITS - 1))..1 << (HALF_BITS - 1
 const SMALL_PAIRS: i64 = -5;
 
 /// The values of one history that are not numbers by themselves ([`ValueId`]).
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub struct ValueTable {
     entries: Vec<Entry>,
     /// Never iterated: its order is nobody's.
@@ -104,6 +106,14 @@ pub struct ValueTable {
     pairs: FxHashMap<(ValueId, ValueId), usize>,
     /// Stored here because the released `History` cannot gain a member.
     pub(super) extra_fields: Option<Arc<ExtraFields>>,
+    /// Stored here for the same reason.
+    pub(super) annotations: Option<Arc<Annotations>>,
+}
+
+impl fmt::Debug for ValueTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ValueTable").field("entries", &self.entries).finish_non_exhaustive()
+    }
 }
 
 /// A value that is stored.

@@ -42,6 +42,8 @@ pub(crate) enum Term {
     Limit,
     /// Field: several keys on which one operation acts.
     Keys,
+    /// Field: a list that is the name of one key.
+    OneKey,
     /// Field: groups operations into transactions.
     Transaction,
     /// Answer: a read or a delete found no such key.
@@ -55,7 +57,7 @@ pub(crate) enum Term {
 }
 
 /// Each term, its word in `--fields`, and the names that are recognised without that option.
-pub(crate) const TABLE: [(Term, &str, &[&str]); 23] = [
+pub(crate) const TABLE: [(Term, &str, &[&str]); 24] = [
     (
         Term::Expected,
         "expected",
@@ -105,6 +107,7 @@ pub(crate) const TABLE: [(Term, &str, &[&str]); 23] = [
     (Term::Prefix, "prefix", &["prefix", "with_prefix"]),
     (Term::Limit, "limit", &["limit", "max_keys"]),
     (Term::Keys, "keys", &["keys"]),
+    (Term::OneKey, "one_key", &[]),
     (
         Term::Transaction,
         "transaction",
@@ -173,10 +176,7 @@ impl Term {
     /// The meaning of a status or an error: `NoSuchKey`, `NoSuchKey: it does not exist`, `404 Not
     /// Found`.
     pub(crate) fn from_answer(text: &str) -> Option<Term> {
-        let code =
-            text.split_once(' ').map(|(code, _)| code).filter(|it| it.parse::<u16>().is_ok());
-        let starts = [Some(text), text.split_once(':').map(|(start, _)| start), code];
-        starts.into_iter().flatten().find_map(|start| Term::find(start, false))
+        answer_words(text).find_map(|word| Term::find(word, false))
     }
 
     fn find(name: &str, is_field: bool) -> Option<Term> {
@@ -184,6 +184,12 @@ impl Term {
         let mut rows = rows.filter(|(_, _, names)| names.iter().any(|it| same_name(it, name)));
         rows.next().map(|(term, ..)| *term)
     }
+}
+
+/// The parts of a status or an error that may name it: its start, or all of it.
+pub(crate) fn answer_words(text: &str) -> impl Iterator<Item = &str> {
+    let code = text.split_once(' ').map(|(code, _)| code).filter(|it| it.parse::<u16>().is_ok());
+    [code, text.split_once(':').map(|(start, _)| start), Some(text)].into_iter().flatten()
 }
 
 /// Whether two names are equal apart from case and punctuation.

@@ -7,12 +7,14 @@ use rustc_hash::FxHashMap;
 
 use super::finding::RuleFinding;
 use super::linearizable::{Chosen, Judging};
-use super::{Judgement, Promised, Traces, judge_promised, judge_with, strangers};
+use super::{
+    Judgement, Promised, Traces, judge_promised, judge_with, key_value, misfit, strangers,
+};
 use crate::history::History;
 use crate::history::formats::Order;
 use crate::history::formats::interpret::{
-    Elements, Interpretation, Interpretations, Nulls, Unwritten, initial_flag, returned_elements,
-    with_count, with_first_writes, with_initial,
+    Elements, Interpretation, Interpretations, Nulls, Unwritten, has_ranges, initial_flag,
+    returned_elements, with_count, with_first_writes, with_initial,
 };
 use crate::history::operation::{Function, KeyId, Operation, Outcome};
 use crate::history::values::ValueId;
@@ -41,12 +43,26 @@ pub fn judge_interpretations_at(
     judging: &Judging<'_>,
     level: Option<Level>,
 ) -> Judgement {
+    let mut judgement = judge_readings(all, traces, judging, level);
+    judgement.notes.extend(all.omissions());
+    judgement
+}
+
+fn judge_readings(
+    all: &Interpretations,
+    traces: Traces<'_>,
+    judging: &Judging<'_>,
+    level: Option<Level>,
+) -> Judgement {
     let promised = Promised {
         level,
         may_begin_with_values: !all.initial_is_known,
         lacks_real_time: all.lacks_real_time,
     };
-    let judged = |history: &History| judge_one(history, traces, judging, promised, all);
+    let judged = |history: &History| {
+        let judgement = judge_one(history, traces, judging, promised, all);
+        key_value::with_unchecked_fields(history, &all.fields, judgement)
+    };
     let mut readings: Vec<&Interpretation> =
         std::iter::once(&all.main).chain(&all.others).collect();
     // `[7]` is a set, or a counter in brackets. The model says which.
@@ -63,6 +79,11 @@ pub fn judge_interpretations_at(
     let breaks_ties = matches!(readings[..], [main, other]
         if other.history.moments.only_break_ties() && main.flags == [Order::Time.flag()]);
     let judgement = in_all_readings(&flags, breaks_ties, |place| judged(&readings[place].history));
+    let is_guessed = judgement.examination.chosen == Chosen::Guessed && judgement.levels.is_none();
+    let judgement = match judgement.verdict {
+        Verdict::Invalid if is_guessed => misfit::unless_misfit(all, judgement, judged),
+        _ => judgement,
+    };
     if judgement.verdict != Verdict::Invalid {
         return judgement;
     }
@@ -156,7 +177,7 @@ fn judge_one(
     promised: Promised,
     all: &Interpretations,
 ) -> Judgement {
-    if ModelChoice::declared(history).is_some() {
+    if history.is_recorded() && ModelChoice::declared(history).is_some() {
         return judge_promised(history, traces, judging, promised);
     }
     let judged = |history: &History| judge_elements(history, traces, judging, promised, all);
@@ -214,6 +235,9 @@ fn judge_elements(
     {
         let line = judgement.decisive().map(|finding| finding.message.clone());
         return Judgement { findings: vec![question.with_evidence(line)], ..judgement };
+    }
+    if judgement.verdict == Verdict::Unknown {
+        return strangers::with_way_out(judgement);
     }
     if judgement.verdict != Verdict::Invalid {
         let has_numbers = is_guessed && model == ModelChoice::Mutex && gives_older_number(history);
@@ -361,16 +385,17 @@ fn judge_with_initial(
     let unwritten = Unwritten::of(history);
     let Some(first) = unwritten.first() else { return judgement };
     let as_null = ("`--init nil`".to_owned(), &judgement);
-    let (flag, other) = if unwritten.iter().all(|one| one.value == first.value) {
-        (initial_flag(&first.value), with_initial(history, &first.value, nulls))
-    } else {
-        (String::new(), with_first_writes(history, &unwritten))
-    };
+    let (flag, other) =
+        if !has_ranges(history) && unwritten.iter().all(|one| one.value == first.value) {
+            (initial_flag(&first.value), with_initial(history, &first.value, nulls))
+        } else {
+            (String::new(), with_first_writes(history, &unwritten))
+        };
     let Some(other) = other else { return judgement };
     let with = judge_with(&other, traces, judging);
     match with.verdict {
         // Whatever they held at first.
-        Verdict::Invalid if flag.is_empty() => judgement,
+        Verdict::Invalid if flag.is_empty() || first.follows_read_of_null(history) => judgement,
         Verdict::Invalid => {
             let note = format!(
                 "judged with `{flag}`, as this value was read before any write of it began; the history is also invalid without the flag"

@@ -62,7 +62,17 @@ impl Examination {
     /// Judges the objects of a history.
     pub fn of(history: &History, judging: &Judging<'_>) -> Examination {
         let (model, chosen) = chosen(history, judging.model);
-        let mut objects = check_objects(history, model, &judging.options);
+        let objects = check_objects(history, model, &judging.options);
+        Examination::with_objects(history, model, chosen, objects)
+    }
+
+    /// Of objects that have been checked.
+    pub(super) fn with_objects(
+        history: &History,
+        model: ModelChoice,
+        chosen: Chosen,
+        mut objects: Vec<ObjectResult>,
+    ) -> Examination {
         for doubt in &history.doubts {
             objects.iter_mut().for_each(|object| object.take_doubt(history, doubt));
         }
@@ -122,6 +132,7 @@ pub(super) fn findings(
     }
     let violation = first_violation_of(&examination.objects);
     let witness = violation.and_then(|object| object.witness(history, examination.model));
+    let witness = witness.map(|witness| witness.quoting_file(history));
     let broken = witness.as_ref().map(|witness| broken(witness, examination));
     let promise = if is_of_transactions(history, examination.model) {
         "strictly serializable"

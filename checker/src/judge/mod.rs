@@ -15,9 +15,11 @@ mod idle;
 mod interpretations;
 mod invariant;
 mod isolation;
+mod key_value;
 mod linearizable;
 mod logs;
 mod marks;
+mod misfit;
 mod mixed;
 mod operations;
 mod rare;
@@ -142,6 +144,9 @@ fn what_clients_saw(
     promised: Promised,
     timeline: &Timeline,
 ) -> Judged {
+    if let Some(judged) = key_value::judged(history, judging, promised) {
+        return judged;
+    }
     let by_level = || isolation::by_level(history, judging, promised, timeline);
     let at_once = || as_one_store(history, judging, promised);
     // Of lists the levels name the anomaly, and know that a list may not have begun empty.

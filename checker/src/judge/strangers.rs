@@ -1,6 +1,7 @@
 //! Operations that no model has, such as the `coin` and the `push` of a turnstile: what they may
 //! be, with the option that says it.
 
+use super::Judgement;
 use super::finding::RuleFinding;
 use crate::escape::visible;
 use crate::history::History;
@@ -10,6 +11,10 @@ use crate::history::values::ValueId;
 use crate::verdict::Verdict;
 
 const RULE: &str = "operations";
+
+/// The way out where no built-in model fits.
+pub(super) const OWN_MODEL: &str =
+    "for any other object, write a model of your own and name it with `--model-program`";
 
 /// Longest name in a message, in characters.
 const SHOWN_CHARS_MAX: usize = 40;
@@ -86,7 +91,17 @@ pub(super) fn question(history: &History, given: &FieldNames) -> Option<RuleFind
             given.option_with(items)
         ));
     }
+    answers.push(OWN_MODEL.to_owned());
     Some(RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(answers))
+}
+
+/// Points to `--model-program` where a model does not know an operation.
+pub(super) fn with_way_out(mut judgement: Judgement) -> Judgement {
+    let findings = judgement.findings.iter_mut();
+    for finding in findings.filter(|finding| finding.message.contains("is not an operation of")) {
+        finding.evidence.push(OWN_MODEL.to_owned());
+    }
+    judgement
 }
 
 /// One item for each strange name, if this object has a function for it, and has the other

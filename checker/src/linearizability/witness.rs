@@ -8,6 +8,7 @@ mod heart;
 mod invariant;
 mod lines;
 mod model;
+mod quoted;
 mod sentence;
 mod table;
 mod texts;

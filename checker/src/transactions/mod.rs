@@ -277,7 +277,15 @@ impl Levels {
         let n_reads = script.n_reads(all);
         let happened = vec![true; all.len()];
         let name = |key: &data::Key| all.key_name(*key).trim_matches('"').to_owned();
+        // Every level that holds depends on an element that may have been there before.
+        let element = open::first_unappended(all, script).map(|(key, value)| Before {
+            key: name(&key),
+            value: all.value_text(value),
+            in_list: true,
+            counts: false,
+        });
         let levels = |judged: Opened| Levels {
+            before: element.clone(),
             open_keys: judged.keys.iter().take(OPEN_KEYS_SHOWN).map(name).collect(),
             open_because: judged.because,
             reads_all_keys: script.reads_all_keys,
@@ -312,8 +320,8 @@ impl Levels {
             with_first.violations = words::of_levels(&violations, &broken);
         }
         Levels {
-            before: Some(Before { key, value, in_list: false, counts }),
-            without_before: Some(judged.answers),
+            before: element.clone().or(Some(Before { key, value, in_list: false, counts })),
+            without_before: element.is_none().then_some(judged.answers),
             ..levels(with_first)
         }
     }

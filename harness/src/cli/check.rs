@@ -105,6 +105,9 @@ pub(super) fn judge_and_print(
     let contents = history_file::contents(&input.history(), reading, |file| {
         is_outlined && has_levels(file, judging.model)
     })?;
+    if let (Contents::History(read), Some(_)) = (&contents, &wishes.proof) {
+        history_file::refuse_unportable(&read.main.history, "a proof")?;
+    }
     // A run has its own way to heed signals.
     let interrupt = (done != Done::Run).then(Interrupt::watch).transpose()?;
     if let Some(interrupt) = interrupt.as_ref().filter(|_| contents.is_large()) {
@@ -133,6 +136,7 @@ pub(super) fn judge_and_print(
             let report = Report::by(history, extent, || {
                 judge_interpretations_at(&interpretations, traces, &judging, level)
             });
+            let report = report.with_ignored_fields(interpretations.ignored_fields());
             (report, interpretations.main.history, of_nodes)
         }
     };

@@ -56,6 +56,12 @@ pub(super) fn export(args: &ExportArgs) -> Result<u8> {
     let input = history_file::open(&args.input, &args.out)?;
     let reading = HistoryArgs { meaning: args.meaning.clone(), ..HistoryArgs::default() };
     let history = history_file::read(&input.history(), &reading)?;
+    history_file::refuse_unportable(&history, "an export")?;
+    let names: Vec<String> =
+        history.extra_field_names().map(|it| format!("`{}`", it.escape_debug())).collect();
+    if !names.is_empty() {
+        stdout::note(&format!("the export has no fields {}", names.join(", ")));
+    }
     let history = chosen(history, args)?;
     let options = ExportOptions { absent: args.absent.clone() };
     let mut out = BufWriter::new(std::io::stdout().lock());

@@ -76,7 +76,7 @@ pub(crate) struct MeaningArgs {
     order: Option<By>,
 
     /// What the names in the file mean, where Squall does not know them:
-    /// time=t_ns,process=worker,write=set
+    /// time=t_ns,process=worker,write=set,ttl=lifetime,ignore=trace_id
     #[arg(long, value_name = "OURS=THEIRS,…")]
     fields: Vec<FieldNames>,
 
@@ -201,6 +201,16 @@ pub(crate) fn refuse_unnamed(path: &Path) -> Result<()> {
 /// Reads the history at `path` as it is most likely meant.
 pub(crate) fn read(path: &Path, args: &HistoryArgs) -> Result<History> {
     Ok(understand(path, args)?.main.history)
+}
+
+/// Refuses a history whose meaning would be lost in `what`: an export or a proof.
+pub(crate) fn refuse_unportable(history: &History, what: &str) -> Result<()> {
+    history.unportable_field().map_or(Ok(()), |field| {
+        Err(usage(
+            format!("{what} cannot express what `{}` means in this history", field.escape_debug()),
+            "run `squall check` on the file itself, without a proof",
+        ))
+    })
 }
 
 /// Which format a file was taken for.

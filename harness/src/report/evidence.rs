@@ -6,9 +6,9 @@ use squall_checker::history::History;
 use squall_checker::judge::account::{Account, refusal};
 use squall_checker::judge::timeline::Timeline;
 
-use super::Extent;
 use super::losses::{self, PowerLoss};
 use super::outages::Outages;
+use super::{Extent, Report};
 
 /// The parts of a report that the released structs `Report` and `Numbers` have no fields for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -19,6 +19,8 @@ pub(super) struct Evidence {
     pub(super) losses: Vec<PowerLoss>,
     /// The store's answer to each fault that it refused, by the fault's number.
     pub(super) refusals: BTreeMap<u64, String>,
+    /// The fields of a foreign file whose meaning is unknown.
+    pub(super) ignored_fields: Vec<String>,
 }
 
 impl Evidence {
@@ -31,7 +33,16 @@ impl Evidence {
             if is_measured { Outages::of(history, &timeline) } else { Outages::default() };
         // A cluster that never started has nothing to account for.
         let account = account.filter(|_| !history.operations.is_empty());
-        Evidence { account, outages, losses: losses::of(history), refusals: refusals(&timeline) }
+        let (losses, refusals) = (losses::of(history), refusals(&timeline));
+        Evidence { account, outages, losses, refusals, ignored_fields: Vec::new() }
+    }
+}
+
+impl Report {
+    /// The report with the fields of its file whose meaning is unknown.
+    pub(crate) fn with_ignored_fields(mut self, names: &[String]) -> Report {
+        self.objects.evidence.ignored_fields = names.to_vec();
+        self
     }
 }
 

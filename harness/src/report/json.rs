@@ -40,6 +40,9 @@ struct VerdictFile<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     witness: Option<WitnessSummary<'a>>,
     notes: &'a [String],
+    /// The fields of a foreign file whose meaning is unknown.
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    ignored_fields: &'a [String],
     /// What a recorded run confirmed and could not observe.
     #[serde(skip_serializing_if = "Option::is_none")]
     account: Option<&'a Account>,
@@ -89,6 +92,7 @@ pub(super) fn verdict(report: &Report) -> String {
             because: &witness.because,
         }),
         notes: &judgement.notes,
+        ignored_fields: &evidence.ignored_fields,
         account: evidence.account.as_ref(),
         outages: evidence.outages,
         power_losses: &evidence.losses,

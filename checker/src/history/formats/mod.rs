@@ -29,6 +29,7 @@ mod independent;
 pub mod interpret;
 mod jepsen_log;
 mod keys;
+mod normalize;
 pub(in crate::history) mod operation_lines;
 mod records;
 mod rename;
@@ -38,6 +39,7 @@ mod tests;
 mod text;
 mod transactions;
 
+use std::cell::RefCell;
 use std::io::{BufReader, Read};
 
 pub use self::detect::detect;
@@ -45,6 +47,8 @@ use self::detect::{Notation, has_header};
 pub use self::independent::Independent;
 use self::interpret::Given;
 pub use self::interpret::{Interpretation, Interpretations, Order, Spellings};
+pub(crate) use self::normalize::leftovers::listed;
+use self::normalize::{functions, leftovers};
 pub use self::records::FieldNames;
 use self::records::Writing;
 pub(crate) use self::records::is_function;
@@ -177,7 +181,8 @@ pub struct Understood {
 /// With line, and column and operation where the format has them: if the source cannot be read, if
 /// something is not of the format, or if the operations contradict each other.
 pub fn read(mut source: impl Read + Send, options: &ReadOptions) -> Result<Import, ReadError> {
-    let understood = understand_as(&mut source, options, None, false)?;
+    let mut understood = understand_as(&mut source, options, None, false)?;
+    understood.notes.extend(understood.interpretations.omissions());
     Ok(Import {
         history: understood.interpretations.main.history,
         format: understood.format,
@@ -204,18 +209,28 @@ fn understand_as(
     order: Option<Order>,
     all: bool,
 ) -> Result<Understood, ReadError> {
-    let Raw { history, format, mut notes, open } = read_raw(source, options)?;
-    let given = Given { format, options, order };
-    let (mut interpretations, guessed) = match &open.possible_key {
-        Some(field) => interpret::with_possible_key(history, field, given, all)?,
-        None => interpret::interpretations(history, given, all)?,
-    };
+    let Raw { mut history, format, mut notes, open } = read_raw(source, options)?;
+    let fields = &options.fields;
+    let dropped = functions::drop_ignored(&mut history, fields);
+    leftovers::check_given_names(&history, fields, &dropped)?;
+    if !history.is_recorded() && !fields.is_verbatim() {
+        functions::translate(&mut history, fields, format, &open);
+    }
+    let question = RefCell::default();
+    let given = Given { format, options, order, open: &open, question: &question };
+    let (mut interpretations, guessed) = interpret::with_all_answers(history, given, all)?;
     notes.extend(guessed);
     if all {
-        interpret::add_turns(&mut interpretations, &options.fields, &open);
+        interpret::add_turns(&mut interpretations, fields, &open);
     }
     interpretations.lacks_real_time = open.lacks_begins || open.lacks_ends;
-    interpretations.doubted = open.doubted;
+    interpretations.doubted.clone_from(&open.doubted);
+    interpretations.dropped_functions = dropped;
+    let ignored = leftovers::ignored_fields(&interpretations.main.history, fields);
+    interpretations.ignored_fields.splice(..0, ignored);
+    if fields.is_strict() {
+        leftovers::check_strictly(&interpretations, &open)?;
+    }
     Ok(Understood { interpretations, format, notes })
 }
 

@@ -81,7 +81,8 @@ fn a_compare_and_set_that_returned_false_was_refused_unless_registers_hold_boole
         (0, "read", "nil", "ok", "true"),
     ];
     check(&with_booleans, Unknown);
-    check(&[with_booleans[0], with_booleans[1], (0, "read", "nil", "ok", "7")], Invalid);
+    let read = |seen| (0, "read", "nil", "ok", seen);
+    check(&[with_booleans[0], read("false"), with_booleans[1], read("7")], Invalid);
 }
 
 #[test]

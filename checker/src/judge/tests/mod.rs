@@ -3,11 +3,14 @@
 mod account;
 mod answers;
 mod guesses;
+mod key_value;
+mod key_value_oracle;
 mod logs;
 mod meaning;
 mod merge;
 mod mixed;
 mod names;
+mod one_way_in;
 mod raft;
 mod reading;
 mod rules;
@@ -18,13 +21,31 @@ mod traces;
 mod vacuity;
 mod wrapped;
 
-use super::{Judgement, Traces, judge};
+use super::{Judgement, Judging, Traces, judge, judge_interpretations_at};
 use crate::history::History;
+use crate::history::formats::{FieldNames, ReadOptions, understand};
 use crate::trace::NodeTraces;
+use crate::transactions::Level;
 use story::Story;
 
 fn judged(story: &Story) -> Judgement {
     judge(&History::read(story.text().as_bytes()).unwrap(), Traces::AtHand(&NodeTraces::default()))
+}
+
+/// The judgement of a foreign file, read with these items of `--fields`.
+fn check_file(file: &[u8], fields: &str) -> Result<Judgement, String> {
+    check_file_with(file, fields.parse()?, None)
+}
+
+fn check_file_with(
+    file: &[u8],
+    fields: FieldNames,
+    level: Option<Level>,
+) -> Result<Judgement, String> {
+    let judging = Judging { model: fields.model(), ..Judging::default() };
+    let options = ReadOptions { fields, ..ReadOptions::default() };
+    let read = understand(file, &options, None).map_err(|error| error.to_string())?;
+    Ok(judge_interpretations_at(&read.interpretations, Traces::Missing, &judging, level))
 }
 
 /// A story that differs from a good run in one thing.

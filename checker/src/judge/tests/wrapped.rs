@@ -81,14 +81,16 @@ fn a_register_that_holds_nothing_may_be_read_as_something_empty() {
 fn a_text_may_be_read_as_the_numbers_of_its_bytes() {
     decides(&[write("71"), read("[55 49]"), write("72"), read("[55 50]")], Valid);
     check(&[write("71"), read("[55 49]"), write("72"), read("[55 49]")], Invalid);
-    check(&[write("71"), read("[55 51]")], Invalid);
+    assert_eq!(with(&edn(&[write("71"), read("[55 51]")]), Spellings::Alike), Unknown);
 }
 
 #[test]
 fn values_that_are_written_as_they_are_read_have_nothing_around_them() {
     check(&[write("[7]"), read("[7]"), write("[8]"), read("[7]")], Invalid);
-    check(&[write("7"), read("[8]")], Invalid);
-    check(&[write("7"), write("8"), read("[7 8]")], Invalid);
+    for misfit in [&[write("7"), read("[8]")][..], &[write("7"), write("8"), read("[7 8]")]] {
+        let judgement = judged(&edn(misfit), None, None, None);
+        assert!(message(&judgement).contains("does not fit a register"), "{misfit:?}");
+    }
     check(&[write(r#""a""#), read(r#""b""#)], Invalid);
     check(&[write("[7]"), read("[7]")], Valid);
 }

@@ -119,9 +119,21 @@ pub(super) fn deletes_first_elements(all: &Transactions, script: &Script) -> boo
     !filled.is_empty() && steps.any(|(key, act)| *act == Act::Delete && filled.contains(key))
 }
 
+/// The first element that was read from a list and that nobody appended, with its key.
+pub(in crate::transactions) fn first_unappended(
+    all: &Transactions,
+    script: &Script,
+) -> Option<(Key, Value)> {
+    unappended(all, script).into_iter().next()
+}
+
 fn filled(all: &Transactions, script: &Script) -> FxHashSet<Key> {
+    unappended(all, script).into_iter().map(|(key, _)| key).collect()
+}
+
+fn unappended(all: &Transactions, script: &Script) -> Vec<(Key, Value)> {
     if all.begins_empty {
-        return FxHashSet::default();
+        return Vec::new();
     }
     let steps = || script.transactions.iter().flatten();
     let appended: FxHashSet<(Key, Value)> = steps()
@@ -129,9 +141,11 @@ fn filled(all: &Transactions, script: &Script) -> FxHashSet<Key> {
             |(key, act)| if let Act::Append(value) = act { Some((*key, *value)) } else { None },
         )
         .collect();
-    let is_there = |(key, act): &&(Key, Act)| match act {
-        Act::Read(Held::List(list)) => list.iter().any(|value| !appended.contains(&(*key, *value))),
-        _ => false,
+    let element = |(key, act): &(Key, Act)| match act {
+        Act::Read(Held::List(list)) => {
+            list.iter().map(|value| (*key, *value)).find(|element| !appended.contains(element))
+        }
+        _ => None,
     };
-    steps().filter(is_there).map(|(key, _)| *key).collect()
+    steps().filter_map(element).collect()
 }

@@ -33,4 +33,5 @@ mod versions;
 
 pub(super) use self::first::{first_values, reads_too_early, with_elements, without_reads_of};
 pub(super) use self::from_history::of_history;
+pub(super) use self::kinds::first_unappended;
 pub(super) use self::levels::{Opened, judge};

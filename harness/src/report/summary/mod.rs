@@ -68,6 +68,9 @@ pub(super) struct Summary<'a> {
     /// Commands to go on with.
     pub(super) next: Vec<Next>,
     pub(super) notes: &'a [String],
+    /// The fields of a foreign file whose meaning is unknown.
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    ignored_fields: &'a [String],
     /// What a recorded run confirmed and could not observe.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) account: Option<&'a Account>,
@@ -144,6 +147,7 @@ impl<'a> Summary<'a> {
             rules: rules::of(history, report, timeline),
             next: next::of(report, of.named, of.folder),
             notes: &judgement.notes,
+            ignored_fields: &report.objects.evidence.ignored_fields,
             account: report.objects.evidence.account.as_ref(),
             outages: report.objects.evidence.outages,
             outcomes: &report.numbers.outcomes,

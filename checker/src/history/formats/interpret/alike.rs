@@ -52,7 +52,13 @@ pub(super) fn other_reading(history: &History) -> Option<Other> {
         (None, Some(told)) => Some(Other { history: alike(history), told, is_likelier: false }),
         (Some((opened, told)), spelled) => {
             let history = if spelled.is_some() { alike(&opened) } else { opened };
-            Some(Other { history, told, is_likelier: true })
+            // A reading in which every read returns nothing explains less than the file's own.
+            let has_value = |operation: &Operation| {
+                let seen = operation.observed().filter(|_| operation.outcome == Outcome::Ok);
+                operation.f != Function::Write && seen.is_some_and(|seen| seen != ValueId::NULL)
+            };
+            let is_likelier = history.operations.iter().any(has_value);
+            Some(Other { history, told, is_likelier })
         }
     }
 }

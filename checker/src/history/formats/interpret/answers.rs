@@ -124,7 +124,7 @@ fn of_cas(
 }
 
 /// Whether a store says no more than that something was done.
-pub(super) fn is_acknowledgement(json: &str) -> bool {
+pub(in crate::history::formats) fn is_acknowledgement(json: &str) -> bool {
     json == "true"
         || ["\"ok\"", "\":ok\"", "\"done\""].iter().any(|word| json.eq_ignore_ascii_case(word))
 }

@@ -8,13 +8,13 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::transactions::{Part, TXN, parts, rewritten, steps};
 use super::{Given, at_line};
-use crate::history::History;
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::formats::Format;
 use crate::history::formats::edn::Form;
 use crate::history::formats::edn::json::{form_of, json_of};
 use crate::history::operation::{Function, KeyId, Operation, Outcome, SmallId};
 use crate::history::values::{DEPTH_MAX, ValueId};
+use crate::history::{History, replace_nulls};
 
 /// What stands for a null that is a value, where registers begin with another.
 pub(crate) const REAL_NULL: &str = "{\"nil\":null}";
@@ -231,10 +231,23 @@ pub struct Unwritten {
 }
 
 impl Unwritten {
+    /// Whether a read had returned null before, which speaks against it as the initial value.
+    pub(crate) fn follows_read_of_null(&self, history: &History) -> bool {
+        history.operations.iter().any(|operation| {
+            (operation.f, operation.outcome) == (Function::Read, Outcome::Ok)
+                && operation.observed() == Some(ValueId::NULL)
+                && operation.returned_ns < self.returned_ns
+        })
+    }
+
     /// The first of each key, in the order of time.
     pub fn of(history: &History) -> Vec<Unwritten> {
         let is_txn = |operation: &Operation| history.function(operation) == TXN;
-        if history.functions.find(TXN).is_some() && !history.operations.iter().all(is_txn) {
+        let has_ranges = has_ranges(history);
+        if history.functions.find(TXN).is_some()
+            && !has_ranges
+            && !history.operations.iter().all(is_txn)
+        {
             // What one kind of operation reads the other may have written.
             return Vec::new();
         }
@@ -281,6 +294,16 @@ impl Unwritten {
                 Function::Other(_) => {}
             }
         }
+        if has_ranges {
+            // Single keys and ranges are one store.
+            let as_text = |(key, value): (Option<KeyId>, ValueId)| {
+                let key = key.and_then(|key| history.keys.get(key.index())).unwrap_or_default();
+                (serde_json::Value::from(key).to_string(), history.value(value).into_owned())
+            };
+            let Values { written, read } = std::mem::take(&mut registers);
+            written.into_iter().for_each(|(what, ns)| transactions.wrote(ns, as_text(what)));
+            read.into_iter().for_each(|(ns, what)| transactions.saw(Some(ns), Some(as_text(what))));
+        }
         let of_registers =
             registers.unwritten().into_iter().map(|(returned_ns, (key, value))| Unwritten {
                 returned_ns,
@@ -296,6 +319,11 @@ impl Unwritten {
             .map(|(returned_ns, (key, value))| Unwritten { returned_ns, key, value });
         of_registers.chain(of_transactions).collect()
     }
+}
+
+/// Whether normalisation has made transactions of operations on several keys.
+pub(crate) fn has_ranges(history: &History) -> bool {
+    history.annotations().is_some_and(|annotations| annotations.multi_key_field.is_some())
 }
 
 /// When the values of keys were first written, and when they were read.
@@ -476,7 +504,12 @@ impl Beginning {
             }
             _ if value == self.initial => ValueId::NULL,
             _ if value == ValueId::NULL => self.null,
-            _ => value,
+            _ if value.is_by_itself() => value,
+            _ => {
+                // A null within a value is not the initial value, and must not be shown as it.
+                let text = replace_nulls(&history.value(value), REAL_NULL).into_owned();
+                history.values.intern(&text).unwrap_or(value)
+            }
         }
     }
 
@@ -485,7 +518,7 @@ impl Beginning {
         let value = |json: &str| match json {
             "null" => REAL_NULL.to_owned(),
             json if json == self.json => "null".to_owned(),
-            json => json.to_owned(),
+            json => replace_nulls(json, REAL_NULL).into_owned(),
         };
         // What is added is a number, whatever registers begin with.
         let is_kept = |f: &str, key: &str| {

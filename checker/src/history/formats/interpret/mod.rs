@@ -1,6 +1,6 @@
 //! What the values, keys and times of somebody else's history mean, where the file does not say it.
 //!
-//! A file of ours says everything in its header. Another one may have pairs as values that are
+//! A file that Squall recorded says everything in its header. Another one may have pairs as values that are
 //! tuples `[key value]` or just pairs, and lines in another order than its times. The user can say
 //! which it is. Where the user does not, there is one [`Interpretation`] for each possibility, and
 //! the judge answers only what holds in all of them.
@@ -14,33 +14,41 @@ mod keys;
 mod layers;
 mod order;
 mod possible_key;
+mod questions;
 mod readings;
+mod stored;
 mod transactions;
 mod wrapped;
 
+use std::cell::RefCell;
+
 pub use self::alike::Spellings;
 pub(crate) use self::alike::{number_of, told as told_of_spelling};
+pub(super) use self::answers::is_acknowledgement;
 pub use self::answers::with_returned_elements;
 pub(crate) use self::answers::{Elements, returned_elements};
 pub(super) use self::begins::add_turns;
 pub(crate) use self::failures::MayHaveFailed;
-pub(crate) use self::initial::REAL_NULL;
 pub use self::initial::{
     Nulls, Unwritten, flag as initial_flag, with_count, with_first_writes, with_initial,
 };
+pub(crate) use self::initial::{REAL_NULL, has_ranges};
 use self::keys::Tuples;
 pub use self::order::Order;
-pub(super) use self::possible_key::{PossibleKey, with_possible_key};
+pub(super) use self::possible_key::PossibleKey;
+pub(super) use self::questions::with_all_answers;
 use self::readings::Read;
 pub(crate) use self::transactions::{
     Part, has_read, is_answered_otherwise, keys_of, name_of, steps,
 };
-use super::{FieldNames, Format, Independent, ReadOptions};
+use super::normalize::{self, Context, Question};
+use super::text::Open;
+use super::{FieldNames, Format, Independent, ReadOptions, listed};
+use crate::history::History;
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::line::UNNAMED;
 use crate::history::operation::{Function, Operation, Outcome, SmallId, UNSAID};
 use crate::history::values::ValueId;
-use crate::history::{History, Names};
 
 /// One way to understand a file.
 #[derive(Debug, Clone)]
@@ -68,6 +76,29 @@ pub struct Interpretations {
     pub(crate) doubted: Vec<MayHaveFailed>,
     /// Whether the file lacks the begins or the ends of operations, which order them in real time.
     pub(crate) lacks_real_time: bool,
+    /// Fields of operations whose meaning is unknown.
+    pub(crate) ignored_fields: Vec<String>,
+    /// The functions that the user ignores, each with the number of its operations.
+    pub(crate) dropped_functions: Vec<(String, usize)>,
+}
+
+impl Interpretations {
+    /// The fields of operations whose meaning is unknown, so that no verdict depends on them.
+    pub fn ignored_fields(&self) -> &[String] {
+        &self.ignored_fields
+    }
+
+    /// What of the file is not checked, one sentence each.
+    pub(crate) fn omissions(&self) -> Vec<String> {
+        let fields = (!self.ignored_fields.is_empty()).then(|| {
+            format!("fields of unknown meaning were ignored: {}", listed(&self.ignored_fields))
+        });
+        let functions = self.dropped_functions.iter().map(|(name, count)| {
+            let operations = if *count == 1 { "operation was" } else { "operations were" };
+            format!("{count} {} {operations} left out, as `--fields` asks", listed(&[name]))
+        });
+        fields.into_iter().chain(functions).collect()
+    }
 }
 
 /// What a file was read as, and what the user says about it.
@@ -76,6 +107,9 @@ pub(super) struct Given<'a> {
     pub(super) format: Format,
     pub(super) options: &'a ReadOptions,
     pub(super) order: Option<Order>,
+    pub(super) open: &'a Open,
+    /// Where normalisation leaves its first question.
+    pub(super) question: &'a RefCell<Option<Question>>,
 }
 
 /// One answer to each question.
@@ -90,7 +124,7 @@ struct Choice {
 ///
 /// # Errors
 /// With the line, if the history cannot be understood as the user says.
-pub(super) fn interpretations(
+fn interpretations(
     mut raw: History,
     given: Given<'_>,
     all: bool,
@@ -105,6 +139,8 @@ pub(super) fn interpretations(
         fields: given.options.fields.clone(),
         doubted: Vec::new(),
         lacks_real_time: false,
+        ignored_fields: Vec::new(),
+        dropped_functions: Vec::new(),
     };
     let alone = |history| of_one(Interpretation { history, flags: Vec::new() });
     let is_asked = given.options.independent != Independent::Auto
@@ -115,7 +151,7 @@ pub(super) fn interpretations(
         return Ok((alone(raw), Vec::new()));
     }
     if !given.options.fields.is_verbatim() {
-        rename(&mut raw);
+        normalize::functions::rename_get_and_put(&mut raw);
     }
     alike::settle_fractions(&mut raw);
     let mut notes = Vec::new();
@@ -168,30 +204,6 @@ pub(super) fn interpretations(
     Ok((Interpretations { others: readings, ..of_one(main) }, notes))
 }
 
-/// Stores call reads and writes `get` and `put` as well. Other workloads may mean something else by
-/// them.
-fn rename(history: &mut History) {
-    let of_registers = |name: &str| matches!(name, "get" | "put" | "append" | "txn");
-    if history.functions.is_empty() || !history.functions.iter().all(of_registers) {
-        return;
-    }
-    let (get, put) = (history.functions.find("get"), history.functions.find("put"));
-    for operation in &mut history.operations {
-        if let Function::Other(name) = operation.f {
-            let name = Some(name.index());
-            if name == get {
-                operation.f = Function::Read;
-            } else if name == put {
-                operation.f = Function::Write;
-            }
-        }
-    }
-    let still_there = |name: &&str| !matches!(*name, "get" | "put");
-    if history.functions.iter().filter(still_there).count() == 0 {
-        history.functions = Names::default();
-    }
-}
-
 fn understood(
     mut history: History,
     given: Given<'_>,
@@ -212,7 +224,15 @@ fn understood(
             "guessed that values are pairs `[version value]`; the versions are not judged".into(),
         );
     }
-    transactions::recognise(&mut history);
+    let (format, open, question) = (given.format, given.open, given.question);
+    normalize::apply(
+        &mut history,
+        Context { given: &given.options.fields, format, open, question },
+    )?;
+    if history.annotations().is_none_or(|it| it.multi_key_field.is_none()) {
+        transactions::recognise(&mut history);
+    }
+    stored::adopt_answers(&mut history);
     transactions::keep_what_was_asked(&mut history);
     check_functions(&history)?;
     check_values(&mut history)?;
@@ -235,6 +255,11 @@ fn understood(
         notes.extend(finish(&mut history)?);
         return Ok(Read::exact(history));
     };
+    for (recorded, compared) in history.operations.iter().zip(other.history.operations.clone()) {
+        if *recorded != compared {
+            other.history.annotations_mut().keep_recorded_values(recorded);
+        }
+    }
     notes.extend(finish(&mut other.history)?);
     notes.push(other.told);
     // What is refused as it is spelled makes sense in the other spelling alone.

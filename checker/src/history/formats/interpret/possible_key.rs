@@ -29,7 +29,7 @@ pub(in crate::history::formats) struct PossibleKey {
 ///
 /// # Errors
 /// Those of [`interpretations`].
-pub(in crate::history::formats) fn with_possible_key(
+pub(super) fn with_possible_key(
     history: History,
     field: &PossibleKey,
     given: Given<'_>,
@@ -39,8 +39,8 @@ pub(in crate::history::formats) fn with_possible_key(
     let shown = visible(name, SHOWN_CHARS_MAX);
     let whole = without_part(history.clone(), !others.is_empty());
     if !all || shows_no_key(&history) {
-        let (read, mut notes) = interpretations(whole, given, all)?;
-        notes.push(format!("fields that mean nothing here were ignored: `{shown}`"));
+        let (mut read, notes) = interpretations(whole, given, all)?;
+        read.ignored_fields.push(name.clone());
         return Ok((read, notes));
     }
     let (mut read, mut notes) = interpretations(history, given, all)?;

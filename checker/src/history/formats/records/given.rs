@@ -138,6 +138,38 @@ impl FieldNames {
         given.or((self.role(name) == Some(Role::Expected)).then_some(Term::Expected))
     }
 
+    /// The name or the word that the user gave a term.
+    pub(in crate::history::formats) fn name_of(&self, term: Term) -> Option<&str> {
+        self.terms.iter().find(|(ours, _)| *ours == term).map(|(_, theirs)| theirs.as_str())
+    }
+
+    /// Whether the user says that a status or an error is a failure or an unknown outcome.
+    pub(in crate::history::formats) fn calls_it_failure(&self, word: &str) -> bool {
+        self.types.iter().any(|(ours, theirs)| matches!(*ours, "fail" | "info") && theirs == word)
+    }
+
+    /// Whether a field holds the status or the error of an operation.
+    pub(in crate::history::formats) fn is_status(&self, name: &str) -> bool {
+        matches!(
+            self.role(name).or_else(|| Role::of_field(name)),
+            Some(Role::Outcome | Role::Error)
+        )
+    }
+
+    /// Whether a field names the key.
+    pub(in crate::history::formats) fn is_key(&self, name: &str) -> bool {
+        self.role(name).or_else(|| Role::of_field(name)) == Some(Role::Key)
+    }
+
+    /// The items whose names only the whole file can confirm, each with its word in `--fields`.
+    pub(in crate::history::formats) fn late_names(&self) -> Vec<(&'static str, &str)> {
+        let fields = self.fields.iter().filter(|(role, _)| *role == Role::Ignore);
+        let terms = self.terms.iter().filter(|(term, _)| term.is_field());
+        let terms = terms.filter(|(term, _)| !matches!(term, Term::Deleted | Term::Ack));
+        let fields = fields.map(|(role, name)| (role.word(), name.as_str()));
+        fields.chain(terms.map(|(term, name)| (term.option(), name.as_str()))).collect()
+    }
+
     /// Whether the user says that a field or a function means nothing.
     pub(in crate::history::formats) fn ignores(&self, name: &str) -> bool {
         self.role(name) == Some(Role::Ignore)
@@ -165,6 +197,11 @@ impl FieldNames {
         let mut all = self.typed();
         all.extend(items);
         option(&all)
+    }
+
+    /// One item that Squall has made itself.
+    pub(in crate::history::formats) fn from_item(item: &str) -> FieldNames {
+        FieldNames::parse(std::iter::once(item)).unwrap_or_default()
     }
 
     /// Whether a field is said to hold some moment of each operation.
@@ -214,8 +251,14 @@ impl FromStr for FieldNames {
     type Err = String;
 
     fn from_str(text: &str) -> Result<FieldNames, String> {
+        FieldNames::parse(text.split(',').map(str::trim).filter(|item| !item.is_empty()))
+    }
+}
+
+impl FieldNames {
+    fn parse<'i>(items: impl Iterator<Item = &'i str>) -> Result<FieldNames, String> {
         let mut names = FieldNames::default();
-        for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
+        for item in items {
             let shown = visible(item, SHOWN_CHARS_MAX);
             let (ours, theirs) = item
                 .split_once('=')

@@ -52,6 +52,7 @@ use self::roles::Role;
 pub(super) use self::source::Writing;
 use self::steps::Steps;
 use super::interpret::PossibleKey;
+use super::normalize::is_batch_read;
 use super::rename::Renames;
 use super::text::{Findings, Source};
 use crate::history::History;
@@ -63,6 +64,19 @@ use crate::history::pairing::ACTORS;
 /// Whether Squall knows a function by this name.
 pub(crate) fn is_function(name: &str) -> bool {
     words::FUNCTIONS.contains(&name)
+}
+
+/// Whether a function only looks at its object.
+pub(super) fn is_observer(name: &str) -> bool {
+    matches!(name, "read" | "get" | "contains" | "poll") || is_batch_read(name)
+}
+
+/// Squall's names for the functions of a file that a fast reader has read; `None` if only the user can
+/// tell.
+pub(super) fn translate_functions(names: &[&str], given: &FieldNames) -> Option<Vec<String>> {
+    let functions =
+        Functions::of(names.iter().map(|&name| name.to_owned()), given, |_| false).ok()?;
+    Some(names.iter().map(|name| functions.get(name).unwrap_or(name).to_owned()).collect())
 }
 
 /// The name that a JSON text stands for: a string without its quotes, anything else as it is.
@@ -122,7 +136,16 @@ impl Sample {
     pub(super) fn can_take(&self, renames: &Renames) -> bool {
         let has = |name: &str| self.records.iter().any(|record| record.get(name).is_some());
         let is_renamed = |name: &str| renames.0.iter().any(|(old, _)| old == name);
-        renames.0.iter().all(|(old, new)| has(old) && (!has(new) || is_renamed(new)))
+        // The fast readers take only texts and integers for names.
+        let is_name = |old: &str| {
+            let mut values = self.records.iter().filter_map(|record| record.get(old));
+            values.all(|it| it.starts_with('"') || it == "null" || it.parse::<u64>().is_ok())
+        };
+        renames.0.iter().all(|(old, new)| {
+            has(old)
+                && (!has(new) || is_renamed(new))
+                && (!matches!(*new, "key" | "node" | "process") || is_name(old))
+        })
     }
 
     fn has_possible_key(&self) -> bool {

@@ -17,6 +17,7 @@ use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::event::EventType;
 use crate::history::extra_fields::ExtraFields;
 use crate::history::formats::interpret::MayHaveFailed;
+use crate::history::formats::normalize::is_batch_read;
 use crate::history::formats::text::Findings;
 use crate::history::names::Names;
 use crate::history::pairing::ACTORS;
@@ -194,7 +195,7 @@ impl<'a> Steps<'a> {
                 None => true,
                 Some(Role::Expected) => f != Some("cas"),
                 Some(Role::Key) => value.starts_with('['),
-                Some(Role::Outcome) => self.is_answer(&words(value)),
+                Some(Role::Outcome) => value == "null" || self.is_answer(&words(value)),
                 Some(_) => false,
             };
             if is_kept {
@@ -244,6 +245,7 @@ impl<'a> Steps<'a> {
                 return Ok(Some(stage));
             }
             if given.is_none() && is_vague(&word) {
+                self.findings.open(|open| open.vague_status = Some(word.clone()));
                 self.findings.note(format!(
                     "`{word}` in {} was read as an unknown outcome; if it means that nothing happened, type `{}`",
                     shown(self.layout.name(role)),
@@ -347,7 +349,7 @@ impl<'a> Steps<'a> {
             get(Role::Argument).or(get(Role::New).filter(|_| is_write && value.is_none()));
         let pair = get(Role::Expected).zip(get(Role::New).or(argument).or(value));
         let pair = pair.filter(|_| f == Some("cas")).map(|(old, new)| format!("[{old},{new}]"));
-        let is_seen = f.is_some_and(|f| SEE.contains(&f));
+        let is_seen = f.is_some_and(|f| SEE.contains(&f) || is_batch_read(f));
         let is_txn = f == Some("txn") || f.is_none();
         let (asked, seen) = match stage {
             Stage::Begun => (pair.as_deref().or(argument).or(value), None),

@@ -208,9 +208,9 @@ fn a_file_of_ours_is_left_to_its_own_reader() {
     assert!(refused(&NATIVE.replace("\"time\":30,", "")).contains("missing field `time`"));
     assert_eq!(with(NATIVE, "").unwrap().notes, [""; 0]);
     let extra = with(&NATIVE.replace("}\n", ",\"latency\":7}\n"), "").unwrap();
-    assert_eq!(extra.notes, ["fields that mean nothing in a history were ignored: `latency`"]);
-    let header = format!("{{\"squall_history\":1}}\n{NATIVE}");
-    assert!(with(&header, "time=time").unwrap_err().contains("leave out `--fields`"));
+    assert_eq!(extra.notes, ["fields of unknown meaning were ignored: `latency`"]);
+    let header = format!("{{\"squall_history\":1,\"run\":\"r\"}}\n{NATIVE}");
+    assert!(with(&header, "time=time").unwrap_err().contains("leave them out of `--fields`"));
 }
 
 #[test]

@@ -232,10 +232,10 @@ fn what_is_whole_of_a_cut_file_is_read() {
 
 #[test]
 fn a_recording_of_ours_is_read_as_it_is() {
-    let text = format!("{{\"squall_history\":1}}\n{}\n# no\n", LINES[0]);
+    let text = format!("{{\"squall_history\":1,\"run\":\"r\"}}\n{}\n# no\n", LINES[0]);
     assert!(refused(&text).starts_with("line 3"), "{}", refused(&text));
     let import = import(&format!(
-        "{{\"squall_history\":1}}\n{}\n{}\n",
+        "{{\"squall_history\":1,\"run\":\"r\"}}\n{}\n{}\n",
         LINES[0],
         LINES[1].replace(":6", ":6.0")
     ));

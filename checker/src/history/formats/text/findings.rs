@@ -27,6 +27,8 @@ pub(in crate::history::formats) struct Open {
     pub(in crate::history::formats) lacks_unit: bool,
     /// Whether no field names the process.
     pub(in crate::history::formats) lacks_processes: bool,
+    /// A status that may or may not mean that nothing happened.
+    pub(in crate::history::formats) vague_status: Option<String>,
     /// The first line that was skipped because it is not an operation.
     pub(in crate::history::formats) skipped_line: Option<u64>,
     /// Whether the reader has translated the names of the functions.

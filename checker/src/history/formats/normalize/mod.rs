@@ -1,0 +1,308 @@
+//! Normalisation: gives the fields and answers of a foreign file their meaning, whichever reader
+//! has read it.
+//!
+//! | module | turns | into |
+//! |---|---|---|
+//! | [`functions`] | other names of functions, ignored functions | Squall's names |
+//! | [`absence`] | 404, `found: false`, the result of a delete | reads of nothing, conditional deletes |
+//! | [`grouping`] | a column with the transaction | transactions |
+//! | [`conditions`] | `expected`, `nx`, `if_match` | compare-and-sets, [`KeyDetail`]s |
+//! | [`expiry`] | `ttl`, `lease` | [`KeyDetail`]s |
+//! | [`ranges`] | ranges and lists of keys | transactions over all keys concerned |
+//! | [`leftovers`] | everything else | a list in the verdict, or a refusal with `--strict` |
+//!
+//! Only names of the [vocabulary](crate::history::vocabulary) and of `--fields` count. Where one of
+//! them can mean two things, normalisation asks a [`Question`]: the file is then read once for each
+//! answer, and the verdict is unknown if the two differ.
+//!
+//! [`KeyDetail`]: crate::history::annotations::KeyDetail
+
+mod absence;
+mod conditions;
+mod expiry;
+pub(super) mod functions;
+mod grouping;
+pub(super) mod leftovers;
+mod ranges;
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
+
+pub(super) use self::ranges::is_batch_read;
+use super::records::name_of;
+use super::text::Open;
+use super::{FieldNames, Format};
+use crate::escape::visible;
+use crate::history::History;
+use crate::history::annotations::UncheckedField;
+use crate::history::error::{ReadError, ReadErrorKind};
+use crate::history::extra_fields::ExtraFields;
+use crate::history::operation::{Function, NEVER_NS, Operation, Outcome, SmallId};
+use crate::history::pairing;
+use crate::history::values::{DEPTH_MAX, ValueId};
+use crate::history::vocabulary::{Term, answer_words};
+
+/// Longest name of the file in a message, in characters.
+const SHOWN_CHARS_MAX: usize = 40;
+
+/// The two items of `--fields` that settle an ambiguous field, the more likely one first.
+pub(super) type Question = [String; 2];
+
+/// What normalisation knows besides the history.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) given: &'a FieldNames,
+    pub(super) format: Format,
+    pub(super) open: &'a Open,
+    /// The first question that was asked. Normalisation goes on with its first answer.
+    pub(super) question: &'a RefCell<Option<Question>>,
+}
+
+/// Whether [`apply`] has anything to do. For most histories it does not look at an operation.
+pub(super) fn is_needed(history: &History, given: &FieldNames) -> bool {
+    let is_applied = |name: &str| {
+        field_term(name, given).is_some() || given.is_status(name) || given.is_key(name)
+    };
+    !history.is_recorded()
+        && (history.extra_field_names().any(is_applied)
+            || history.functions.iter().any(|name| name == "delete" || ranges::is_batch(name))
+            || history.error_kinds.iter().any(|kind| answer_term(kind, given).is_some()))
+}
+
+/// Applies the meaning of all recognised fields and answers.
+///
+/// # Errors
+/// With the line, if a value is nested too deeply or the ranges cover too many keys.
+pub(super) fn apply(history: &mut History, context: Context<'_>) -> Result<(), ReadError> {
+    if !is_needed(history, context.given) {
+        return Ok(());
+    }
+    let table = history.extra_field_table();
+    let term = |name: &str| Some((name.to_owned(), field_term(name, context.given)?));
+    let fields = Fields { terms: table.names().filter_map(term).collect(), table };
+    let mut pass = Pass {
+        is_key_value: functions::are_of_key_value_store(history),
+        info_times: fields.table.info_times().iter().copied().collect(),
+        fields: &fields,
+        history,
+        context,
+        lists_may_be_several_keys: false,
+    };
+    pass.lists_may_be_several_keys = pass.do_key_lists_match_values();
+    pass.apply_absence();
+    if !pass.group_transactions()? {
+        pass.apply_delete_results();
+        pass.apply_conditions()?;
+        pass.apply_expiry();
+        pass.apply_ranges()?;
+    }
+    pass.finish();
+    Ok(())
+}
+
+fn field_term(name: &str, given: &FieldNames) -> Option<Term> {
+    let named = given.term(name).filter(|term| term.is_field());
+    named.or_else(|| Term::from_field(name)).filter(|_| !given.ignores(name))
+}
+
+/// What a status or an error means, and the word in it that says so.
+fn answer_term<'t>(text: &'t str, given: &FieldNames) -> Option<(Term, &'t str)> {
+    if answer_words(text).any(|word| given.calls_it_failure(word)) {
+        return None;
+    }
+    answer_words(text).find_map(|word| {
+        let named = given.term(word).filter(|term| matches!(term, Term::Absent | Term::Mismatch));
+        Some((named.or_else(|| Term::from_answer(word))?, word))
+    })
+}
+
+/// The extra fields of a file, with the meanings of their names.
+struct Fields {
+    table: Arc<ExtraFields>,
+    terms: FxHashMap<String, Term>,
+}
+
+/// One field of one operation.
+#[derive(Debug, Clone, Copy)]
+struct Field<'a> {
+    name: &'a str,
+    json: &'a str,
+}
+
+impl Field<'_> {
+    /// Whether it says more than that its feature is off. Many recorders write every field always.
+    fn is_set(self) -> bool {
+        !matches!(self.json, "null" | "false" | "\"\"" | "0" | "\"0\"" | "-1")
+    }
+}
+
+impl Fields {
+    /// An operation's field with this meaning. One that is null counts only if there is no other.
+    fn get(&self, operation: &Operation, term: Term) -> Option<Field<'_>> {
+        let fields = self.table.of_operation(operation).map(|(name, json)| Field { name, json });
+        let fields = fields.filter(|field| self.terms.get(field.name) == Some(&term));
+        fields.max_by_key(|field| field.json != "null")
+    }
+
+    fn named(&self, operation: &Operation, name: &str) -> Option<Field<'_>> {
+        let fields = self.table.of_operation(operation).map(|(name, json)| Field { name, json });
+        fields.filter(|field| field.name == name).max_by_key(|field| field.json != "null")
+    }
+}
+
+/// One normalisation of one history.
+struct Pass<'a> {
+    history: &'a mut History,
+    context: Context<'a>,
+    fields: &'a Fields,
+    /// Whether no function belongs to another model.
+    is_key_value: bool,
+    /// Whether a list in the field of the key may stand for several keys.
+    lists_may_be_several_keys: bool,
+    /// When the operation that ends on a line got its error.
+    info_times: FxHashMap<u64, u64>,
+}
+
+impl<'a> Pass<'a> {
+    fn ask(&self, likely: String, other: String) {
+        self.context.question.borrow_mut().get_or_insert([likely, other]);
+    }
+
+    /// An operation's field with this meaning, which then counts as understood.
+    fn take(&mut self, operation: &Operation, term: Term) -> Option<Field<'a>> {
+        let field = self.fields.get(operation, term)?;
+        self.mark_applied(field.name);
+        Some(field)
+    }
+
+    fn mark_applied(&mut self, name: &str) {
+        let applied = &mut self.history.annotations_mut().applied_fields;
+        if !applied.contains(name) {
+            applied.insert(name.to_owned());
+        }
+    }
+
+    /// Whether the user has said what a field means.
+    fn is_given(&self, name: &str) -> bool {
+        self.context.given.term(name).is_some()
+    }
+
+    /// The status or error of an operation, if the vocabulary has it, and its word.
+    fn answer(&mut self, operation: &Operation) -> Option<(Term, String)> {
+        let given = self.context.given;
+        let owned = |text: &str| answer_term(text, given).map(|(term, it)| (term, it.to_owned()));
+        for (name, json) in self.fields.table.of_operation(operation) {
+            if let Some(answer) = given.is_status(name).then(|| owned(&name_of(json))).flatten() {
+                self.mark_applied(name);
+                return Some(answer);
+            }
+        }
+        owned(self.history.error_kind(operation)?)
+    }
+
+    /// Gives an operation that the store has answered a definite outcome. Returns false if the time of
+    /// the answer is unknown.
+    fn complete(&self, operation: &mut Operation, outcome: Outcome) -> bool {
+        if operation.returned_ns == NEVER_NS {
+            let time_ns = operation.complete_line().and_then(|line| self.info_times.get(&line));
+            let Some(&time_ns) = time_ns else { return false };
+            operation.returned_ns = time_ns;
+        }
+        operation.outcome = outcome;
+        true
+    }
+
+    fn fail(&mut self, operation: &mut Operation, kind: &str) {
+        if self.complete(operation, Outcome::Fail) {
+            operation.observed = ValueId::NONE;
+            operation.error_kind = pairing::error_kind(self.history, kind);
+        }
+    }
+
+    /// The value of a key that does not exist.
+    fn absent(&mut self) -> ValueId {
+        match self.context.format {
+            Format::PorcupineKv => self.history.values.intern("\"\"").unwrap_or(ValueId::NULL),
+            _ => ValueId::NULL,
+        }
+    }
+
+    fn intern(&mut self, json: &str, operation: &Operation) -> Result<ValueId, ReadError> {
+        self.history.values.intern(json).map_err(|_| ReadError {
+            line: operation.invoke_line(),
+            column: None,
+            operation: None,
+            kind: ReadErrorKind::ValueTooDeep { limit: DEPTH_MAX },
+        })
+    }
+
+    fn is_delete(&self, operation: &Operation) -> bool {
+        self.history.function(operation) == "delete"
+    }
+
+    /// Whether an operation is a write, a compare-and-set or a delete of a key-value store.
+    fn is_key_change(&self, operation: &Operation) -> bool {
+        self.is_key_value
+            && (matches!(operation.f, Function::Write | Function::Cas) || self.is_delete(operation))
+    }
+
+    /// Makes a transaction of an operation.
+    fn make_transaction(
+        &mut self,
+        operation: &mut Operation,
+        asked: &[String],
+        seen: &[String],
+    ) -> Result<(), ReadError> {
+        let txn = SmallId::new(self.history.functions.intern("txn"));
+        operation.f = txn.map_or(operation.f, Function::Other);
+        operation.key = None;
+        operation.argument = self.intern(&format!("[{}]", asked.join(",")), operation)?;
+        operation.observed = match operation.outcome {
+            Outcome::Ok => self.intern(&format!("[{}]", seen.join(",")), operation)?,
+            Outcome::Fail | Outcome::Unknown => ValueId::NONE,
+        };
+        Ok(())
+    }
+
+    /// Records that a field of an operation has a meaning which no checker applies there.
+    fn leave_unchecked(&mut self, operation: &Operation, field: Field<'_>, term: Term) {
+        let (what, may_forbid, may_excuse) = match term {
+            Term::Ttl | Term::TtlMs | Term::Lease => ("an expiry", false, true),
+            Term::Transaction => ("a transaction", true, true),
+            Term::RangeEnd | Term::RangeLast | Term::Prefix => ("a range", true, true),
+            Term::Keys => ("several keys", true, true),
+            _ => ("a condition", true, false),
+        };
+        let reason = format!(
+            "`{}` on line {} looks like {what}, which Squall cannot check for this `{}`",
+            visible(field.name, SHOWN_CHARS_MAX),
+            operation.invoke_line(),
+            visible(self.history.function(operation), SHOWN_CHARS_MAX),
+        );
+        let name = field.name.to_owned();
+        let field = UncheckedField { name, reason, may_forbid, may_excuse };
+        self.history.annotations_mut().leave_unchecked(field);
+    }
+
+    /// A delete that is left is a write of nothing.
+    fn finish(&mut self) {
+        let absent = self.absent();
+        for index in 0..self.history.operations.len() {
+            if self.is_delete(&self.history.operations[index]) {
+                let operation = &mut self.history.operations[index];
+                (operation.f, operation.argument) = (Function::Write, absent);
+                if operation.outcome == Outcome::Ok {
+                    operation.observed = absent;
+                }
+            }
+        }
+        functions::drop_unused_names(self.history);
+    }
+}
+
+/// One step of a transaction as JSON text.
+fn step(f: &str, key: &str, value: &str) -> String {
+    format!("[\"{f}\",{},{value}]", serde_json::Value::from(key))
+}

@@ -1,0 +1,166 @@
+//! A guessed model accuses a store only if the history fits it.
+//!
+//! If reads return values and none of them resembles anything that was written, the functions probably mean
+//! something else than their names say: a `write` that inserts, or a `read` that lists.
+
+use rustc_hash::FxHashSet;
+
+use super::Judgement;
+use super::finding::RuleFinding;
+use super::strangers::OWN_MODEL;
+use crate::escape::visible;
+use crate::history::History;
+use crate::history::formats::interpret::{Interpretation, Interpretations, REAL_NULL, Spellings};
+use crate::history::operation::{Function, Operation, Outcome};
+use crate::history::values::ValueId;
+use crate::model::{ModelChoice, Value};
+use crate::verdict::Verdict;
+
+const RULE: &str = "interpretation";
+
+/// Longest value in a message, in characters.
+const SHOWN_CHARS_MAX: usize = 40;
+
+/// The kind of a value. Values of one kind resemble each other.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Shape {
+    Number,
+    Boolean,
+    Text,
+    List,
+    /// With its first field.
+    Record(String),
+}
+
+impl Shape {
+    fn of(json: &str) -> Shape {
+        match json.as_bytes().first() {
+            Some(b'"') => Shape::Text,
+            Some(b'[') => Shape::List,
+            Some(b'{') => Shape::Record(json.split("\":").next().unwrap_or_default().to_owned()),
+            Some(b't' | b'f') => Shape::Boolean,
+            _ => Shape::Number,
+        }
+    }
+}
+
+/// The reads of a history, compared with its writes.
+#[derive(Default)]
+struct Fit {
+    /// The indices of the reads whose values resemble no write.
+    misfits: Vec<usize>,
+    /// Those of the reads of an empty list, which is nothing to one model and a value to another.
+    empty_lists: Vec<usize>,
+    n_fitting: usize,
+    n_empty: usize,
+}
+
+/// What an operation wrote, and what an addition returned, which may be the element.
+fn written(history: &History, operation: &Operation) -> [Option<ValueId>; 2] {
+    match history.function(operation) {
+        "write" => [Some(operation.argument), None],
+        "add" | "enqueue" => [Some(operation.argument), operation.observed()],
+        "cas" => [history.values.pair(operation.argument).map(|(_, new)| new), None],
+        _ => [None, None],
+    }
+}
+
+impl Fit {
+    fn new(history: &History, model: ModelChoice) -> Fit {
+        let values = history.operations.iter().flat_map(|it| written(history, it)).flatten();
+        let values = values.filter(|value| *value != ValueId::NULL);
+        let shapes: FxHashSet<Shape> = values.map(|it| Shape::of(&history.value(it))).collect();
+        let mut fit = Fit::default();
+        for (index, operation) in history.operations.iter().enumerate() {
+            let f = history.function(operation);
+            if operation.outcome != Outcome::Ok || !matches!(f, "read" | "dequeue" | "drain") {
+                continue;
+            }
+            let seen = Value::of(history, operation.observed().unwrap_or(ValueId::NULL));
+            let is_list = f == "drain" || (f == "read" && model.noun() == ModelChoice::Set.noun());
+            let mut values = seen.members().filter(|_| is_list).unwrap_or_else(|| vec![seen]);
+            values.retain(|value| *value != Value::Null && *value != Value::of_json(REAL_NULL));
+            if !is_list && values.iter().any(|it| it.members().is_some_and(|it| it.is_empty())) {
+                fit.empty_lists.push(index);
+                continue;
+            }
+            let resembles = |value: &Value| shapes.contains(&Shape::of(&value.to_string()));
+            match values.iter().any(resembles) || shapes.is_empty() {
+                _ if values.is_empty() => fit.n_empty += 1,
+                true => fit.n_fitting += 1,
+                false => fit.misfits.push(index),
+            }
+        }
+        fit
+    }
+
+    /// A read of nothing fits every model, so a single odd value beside such reads is a violation.
+    fn holds(&self) -> bool {
+        self.n_fitting > 0
+            || self.misfits.is_empty()
+            || (self.misfits.len() == 1 && self.n_empty > 0)
+    }
+}
+
+/// Makes the violation of a guessed model unknown if no reading of the file fits that model. A violation
+/// that needs none of the odd reads stays one. `judged` checks another history in the same way.
+pub(super) fn unless_misfit(
+    all: &Interpretations,
+    judgement: Judgement,
+    judged: impl Fn(&History) -> Judgement,
+) -> Judgement {
+    let model = judgement.examination.model;
+    let is_known = model.is_register()
+        || [ModelChoice::Set, ModelChoice::Queue].iter().any(|known| known.noun() == model.noun());
+    let readings = || std::iter::once(&all.main).chain(&all.others);
+    let is_unwrapped = |reading: &&Interpretation| reading.flags.contains(&Spellings::Alike.flag());
+    // Taking layers off some reads and not off others explains nothing.
+    let fits = |reading: &Interpretation| match Fit::new(&reading.history, model) {
+        fit if is_unwrapped(&reading) => fit.misfits.is_empty(),
+        fit => fit.holds(),
+    };
+    if !is_known || readings().any(fits) {
+        return judgement;
+    }
+    let history = &readings().find(|reading| !is_unwrapped(reading)).unwrap_or(&all.main).history;
+    let Fit { misfits, empty_lists, .. } = Fit::new(history, model);
+    let Some(first) = misfits.first().map(|&index| history.operations[index]) else {
+        return judgement;
+    };
+    let mut without = history.clone();
+    for &index in misfits.iter().chain(&empty_lists) {
+        without.operations[index] = history.operations[index].without_outcome();
+    }
+    let rest = judged(&without);
+    if rest.verdict == Verdict::Invalid {
+        return rest;
+    }
+    let message = format!(
+        "the history does not fit a {}: no read returns anything like a value that was written, and line {} returns {}",
+        model.noun(),
+        first.complete_line().unwrap_or_default(),
+        visible(&history.shown_value(first.observed().unwrap_or(ValueId::NULL)), SHOWN_CHARS_MAX),
+    );
+    let as_set = lists_written_values(history, &misfits).then(|| {
+        format!(
+            "if writes insert and reads list, type `{}`",
+            all.fields.option_with(["add=write".to_owned()])
+        )
+    });
+    let named = format!("invalid with `--model {}`", model.name());
+    let evidence = as_set.into_iter().chain([OWN_MODEL.to_owned(), named]);
+    let findings = vec![RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(evidence)];
+    Judgement { verdict: Verdict::Unknown, findings, witness: None, ..judgement }
+}
+
+/// Whether these reads return lists of nothing but values that a `write` was given.
+fn lists_written_values(history: &History, reads: &[usize]) -> bool {
+    let writes = history.operations.iter().filter(|operation| operation.f == Function::Write);
+    let written: FxHashSet<Value> =
+        writes.map(|write| Value::of(history, write.argument)).collect();
+    reads.iter().all(|&index| {
+        let members =
+            history.operations[index].observed().and_then(|it| Value::of(history, it).members());
+        members.is_some_and(|members| members.iter().all(|member| written.contains(member)))
+    })
+}

@@ -1,0 +1,324 @@
+//! A key-value store whose keys have ETags and can expire.
+//!
+//! The model stays deterministic by deciding as late as possible. A key expires only when an operation
+//! needs it to be absent, and the tag of a value stays open until an operation names it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
+
+use super::{Call, Foreign, Kv, KvOp, Model, RegisterOp, Touches, Value};
+use crate::history::History;
+use crate::history::annotations::KeyDetail;
+use crate::history::formats::interpret::REAL_NULL;
+use crate::history::operation::{MISMATCH, Operation, Outcome};
+use crate::history::values::ValueId;
+
+/// The operations of one history with their [`KeyDetail`]s.
+///
+/// A [`Call`] has no details, so the model checks a [copy](ObjectStore::indexed) of the history in which
+/// the argument of each operation is its index.
+pub(crate) struct ObjectStore {
+    operations: Vec<Result<Option<ObjectOp>, Foreign>>,
+    /// The value of a key that does not exist. Null is the initial value, which may be another.
+    absent: Value,
+    /// The values that were read or written with a tag, by key and tag.
+    tagged: FxHashMap<(Arc<str>, Arc<str>), Vec<Value>>,
+    has_expiry: bool,
+}
+
+/// One operation on an [`ObjectStore`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct ObjectOp {
+    steps: Vec<KeyStep>,
+    /// Whether the store refused it because its condition did not hold.
+    is_refused: bool,
+    /// How many of its keys existed.
+    n_removed: Option<i64>,
+    /// Its interval. It is zero where nothing expires, so that equal operations are interchangeable.
+    invoked_ns: u64,
+    returned_ns: u64,
+}
+
+/// What an operation requires of one key and leaves there.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+struct KeyStep {
+    key: Arc<str>,
+    requires_value: Option<Value>,
+    requires_presence: bool,
+    requires_tag: Option<Arc<str>>,
+    writes: Option<Value>,
+    new_tag: Option<Arc<str>>,
+    expires_ns: Option<u64>,
+}
+
+/// The keys that were touched.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(crate) struct StoreState {
+    objects: BTreeMap<Arc<str>, Object>,
+    /// A key has expired, so no later operation has returned before this time.
+    now_ns: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Object {
+    value: Value,
+    tag: Tag,
+    expires_ns: Option<u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Tag {
+    Known(Arc<str>),
+    /// No operation has named it yet. It is not that of the different value which it replaced, nor one
+    /// that the store has refused.
+    Open {
+        excluded: BTreeSet<Arc<str>>,
+    },
+}
+
+impl Object {
+    fn untagged(value: Value) -> Object {
+        Object { value, tag: Tag::Open { excluded: BTreeSet::new() }, expires_ns: None }
+    }
+}
+
+impl ObjectStore {
+    /// The model of the operations for which `is_wanted` holds. The others say nothing.
+    pub(crate) fn new(history: &History, is_wanted: impl Fn(&Operation) -> bool) -> ObjectStore {
+        let annotations = history.annotations();
+        let has_expiry = annotations.is_some_and(|annotations| annotations.has_expiry());
+        let none = KeyDetail::default();
+        let read = |operation: &Operation| {
+            let detail = annotations.and_then(|it| it.detail(operation)).unwrap_or(&none);
+            match is_wanted(operation) {
+                true => ObjectOp::new(history, operation, detail, has_expiry),
+                false => Ok(None),
+            }
+        };
+        let operations: Vec<_> = history.operations.iter().map(read).collect();
+        let mut tagged: FxHashMap<_, Vec<Value>> = FxHashMap::default();
+        for op in operations.iter().flatten().flatten().filter(|op| !op.is_refused) {
+            for step in &op.steps {
+                let read = step.requires_tag.as_ref().zip(step.requires_value.as_ref());
+                for (tag, value) in
+                    step.new_tag.as_ref().zip(step.writes.as_ref()).into_iter().chain(read)
+                {
+                    tagged.entry((step.key.clone(), tag.clone())).or_default().push(value.clone());
+                }
+            }
+        }
+        let has_other_initial = history.initial.as_deref().is_some_and(|it| it != "\"\"");
+        let absent = if has_other_initial { Value::of_json(REAL_NULL) } else { Value::Null };
+        ObjectStore { operations, absent, tagged, has_expiry }
+    }
+
+    /// The history to check with this model.
+    pub(crate) fn indexed(history: &History) -> History {
+        let mut indexed = history.clone();
+        for (operation, index) in indexed.operations.iter_mut().zip(0..) {
+            operation.argument = ValueId::of_integer(index).unwrap_or(ValueId::NULL);
+        }
+        indexed
+    }
+
+    fn operation(&self, call: &Call<'_>) -> Result<Option<&ObjectOp>, Foreign> {
+        let index = call.argument.integer().and_then(|index| usize::try_from(index).ok());
+        let operation = index.and_then(|index| self.operations.get(index)).ok_or(Foreign)?;
+        operation.as_ref().map(Option::as_ref).map_err(|foreign| *foreign)
+    }
+
+    /// Whether the requirements of a step hold; `None` if that depends on a tag which is still open.
+    fn holds(&self, step: &KeyStep, object: &Object) -> Option<bool> {
+        let needs_key = step.requires_presence || step.requires_tag.is_some();
+        if step.requires_value.as_ref().is_some_and(|value| *value != object.value)
+            || (needs_key && object.value == self.absent)
+        {
+            return Some(false);
+        }
+        let Some(tag) = &step.requires_tag else { return Some(true) };
+        match &object.tag {
+            Tag::Known(known) => Some(known == tag),
+            Tag::Open { excluded } => {
+                let values = self.tagged.get(&(step.key.clone(), tag.clone()));
+                let is_possible = values.is_none_or(|values| values.contains(&object.value));
+                (!is_possible || excluded.contains(tag)).then_some(false)
+            }
+        }
+    }
+
+    /// Lets a key expire, if it can have done so before the operation returned.
+    fn expire(&self, object: &mut Object, op: &ObjectOp, now_ns: &mut u64) -> Option<()> {
+        let expires_ns = object.expires_ns.filter(|expires_ns| *expires_ns <= op.returned_ns)?;
+        *now_ns = expires_ns.max(*now_ns);
+        *object = Object::untagged(self.absent.clone());
+        Some(())
+    }
+
+    /// Lets as many keys expire as a delete needs for its count, the earliest first.
+    fn remove_count(&self, state: &mut StoreState, op: &ObjectOp, count: i64) -> Option<()> {
+        let is_deleted = |key: &Arc<str>| op.steps.iter().any(|step| step.key == *key);
+        for step in &op.steps {
+            state.objects.entry(step.key.clone()).or_insert_with(|| Object::untagged(Value::Null));
+        }
+        let objects =
+            state.objects.iter_mut().filter(|(key, it)| is_deleted(key) && it.value != self.absent);
+        let mut present: Vec<&mut Object> = objects.map(|(_, object)| object).collect();
+        present.sort_by_key(|object| object.expires_ns.unwrap_or(u64::MAX));
+        let n_expired = present.len().checked_sub(usize::try_from(count).ok()?)?;
+        present
+            .into_iter()
+            .take(n_expired)
+            .try_for_each(|it| self.expire(it, op, &mut state.now_ns))
+    }
+}
+
+impl ObjectOp {
+    fn new(
+        history: &History,
+        operation: &Operation,
+        detail: &KeyDetail,
+        has_expiry: bool,
+    ) -> Result<Option<ObjectOp>, Foreign> {
+        let mut call = Call::of(history, operation);
+        let is_conditional =
+            call.f == "cas" || detail.requires_presence || detail.requires_tag.is_some();
+        let is_refused = call.outcome == Outcome::Fail && call.seen.is_none();
+        let op = match call.outcome {
+            Outcome::Fail if !is_refused => Kv.failed(&call),
+            Outcome::Fail if is_conditional && call.error == Some(MISMATCH) => Kv.read(&call)?,
+            Outcome::Fail => None,
+            _ => Kv.read(&call)?,
+        };
+        let Some(KvOp(micros)) = op else { return Ok(None) };
+        // A failure that reports the value is a plain read.
+        let none = KeyDetail::default();
+        let detail = if call.seen.take().is_some() && call.outcome == Outcome::Fail {
+            &none
+        } else {
+            detail
+        };
+        let (invoked_ns, error_ns) = (operation.invoked_ns, history.clock_error_ns());
+        let mut steps = Vec::with_capacity(micros.len());
+        for micro in micros {
+            let (requires_value, writes) = match micro.op {
+                RegisterOp::Read(seen) => (Some(seen), None),
+                RegisterOp::Write(new) => (None, Some(new)),
+                RegisterOp::Cas(old, new) => (Some(old), Some(new)),
+                RegisterOp::NotRead(_) | RegisterOp::Append(_) => return Err(Foreign),
+            };
+            let (required, new_tag) = match writes {
+                Some(_) => (&detail.requires_tag, detail.tag.clone()),
+                None => (&detail.tag, None),
+            };
+            steps.push(KeyStep {
+                key: micro.key.into(),
+                requires_value,
+                requires_presence: detail.requires_presence,
+                requires_tag: required.clone(),
+                writes: writes.filter(|_| !is_refused),
+                new_tag,
+                expires_ns: detail.lifetime_ns.map(|it| it.saturating_add(invoked_ns)),
+            });
+        }
+        let returned_ns =
+            operation.returned_ns().map_or(u64::MAX, |it| it.saturating_add(error_ns));
+        let (invoked_ns, returned_ns) = if has_expiry { (invoked_ns, returned_ns) } else { (0, 0) };
+        Ok(Some(ObjectOp {
+            steps,
+            is_refused,
+            n_removed: detail.n_removed,
+            invoked_ns,
+            returned_ns,
+        }))
+    }
+}
+
+impl Model for ObjectStore {
+    type Op = ObjectOp;
+    type State = StoreState;
+
+    fn name(&self) -> &'static str {
+        "key-value store"
+    }
+
+    fn read(&self, call: &Call<'_>) -> Result<Option<ObjectOp>, Foreign> {
+        self.operation(call).map(Option::<&ObjectOp>::cloned)
+    }
+
+    fn failed(&self, call: &Call<'_>) -> Option<ObjectOp> {
+        self.operation(call).ok()?.cloned()
+    }
+
+    fn touches(&self, call: &Call<'_>) -> Touches {
+        match self.operation(call) {
+            Ok(Some(op)) if call.f == "txn" => {
+                Touches::Keys(op.steps.iter().map(|step| step.key.to_string()).collect())
+            }
+            _ => Touches::Key,
+        }
+    }
+
+    fn initial(&self) -> StoreState {
+        StoreState::default()
+    }
+
+    fn step(&self, state: &StoreState, op: &ObjectOp) -> Option<StoreState> {
+        if op.returned_ns < state.now_ns {
+            return None;
+        }
+        let mut state = state.clone();
+        if let Some(count) = op.n_removed {
+            self.remove_count(&mut state, op, count)?;
+        }
+        for step in &op.steps {
+            let mut object =
+                state.objects.remove(&step.key).unwrap_or(Object::untagged(Value::Null));
+            if self.holds(step, &object) == Some(op.is_refused) {
+                self.expire(&mut object, op, &mut state.now_ns)?;
+                (self.holds(step, &object) != Some(op.is_refused)).then_some(())?;
+            }
+            if let (None, Some(tag)) = (self.holds(step, &object), step.requires_tag.clone()) {
+                match &mut object.tag {
+                    Tag::Open { excluded } if op.is_refused => drop(excluded.insert(tag)),
+                    open => *open = Tag::Known(tag),
+                }
+            }
+            if let Some(value) = &step.writes {
+                let is_other = *value != object.value && *value != self.absent;
+                let excluded = match object.tag {
+                    Tag::Known(tag) if is_other => BTreeSet::from([tag]),
+                    _ => BTreeSet::new(),
+                };
+                let tag = step.new_tag.clone().map_or(Tag::Open { excluded }, Tag::Known);
+                object = Object { value: value.clone(), tag, expires_ns: step.expires_ns };
+            }
+            if object != Object::untagged(Value::Null) {
+                state.objects.insert(step.key.clone(), object);
+            }
+        }
+        // Every later operation returns after this one began, so the bound says no more.
+        if state.now_ns <= op.invoked_ns && !self.observes(op) {
+            state.now_ns = 0;
+        }
+        Some(state)
+    }
+
+    fn observes(&self, op: &ObjectOp) -> bool {
+        op.steps.iter().all(|step| {
+            let may_need_expiry =
+                op.is_refused || step.requires_value.as_ref() == Some(&self.absent);
+            step.writes.is_none()
+                && step.requires_tag.is_none()
+                && !(self.has_expiry && may_need_expiry)
+        })
+    }
+
+    fn state_bytes(&self, state: &StoreState) -> usize {
+        /// A node of the map has room for eleven entries, and is at least half full.
+        const NODE_ENTRIES: usize = 11;
+        let entries = (2 * state.objects.len()).next_multiple_of(NODE_ENTRIES);
+        size_of_val(state) + entries * size_of::<(Arc<str>, Object)>()
+    }
+}
