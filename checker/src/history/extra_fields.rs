@@ -26,6 +26,8 @@ pub(crate) struct ExtraFields {
     /// The lines on which an operation ended with an unknown outcome, and their times. An
     /// [`Operation`] of unknown outcome has no end, but its error may turn out to be an answer.
     info_times: Vec<(u64, u64)>,
+    /// The fields that the reader has taken for the status of an operation.
+    pub(super) status_names: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashSet;
 
-use super::{Field, Pass, SHOWN_CHARS_MAX};
+use super::{Field, Pass, SHOWN_CHARS_MAX, is_status};
 use crate::escape::visible;
 use crate::history::annotations::UncheckedField;
 use crate::history::error::ReadError;
@@ -289,7 +289,9 @@ impl<'a> Pass<'a> {
         let in_result = in_result.and_then(|word| Term::from_answer(&word));
         let mut fields = self.fields.table.of_operation(operation);
         let lacks_status = operation.outcome == Outcome::Ok
-            && fields.any(|(name, json)| json == "null" && self.context.given.is_status(name));
+            && fields.any(|(name, json)| {
+                json == "null" && is_status(name, &self.fields.table, self.context.given)
+            });
         drop(fields);
         // An absent key fails every condition but that of being absent.
         let needs_key = self.fields.get(operation, Term::IfAbsent).is_none_or(|it| !it.is_set());

@@ -1,13 +1,13 @@
 //! What normalisation did not understand: it is listed in the verdict, or refused with `--strict`.
 
-use super::SHOWN_CHARS_MAX;
+use super::{SHOWN_CHARS_MAX, answer_term, is_status};
 use crate::escape::visible;
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::formats::FieldNames;
 use crate::history::formats::interpret::Interpretations;
-use crate::history::formats::records::is_function;
+use crate::history::formats::records::{is_function, name_of};
 use crate::history::formats::text::Open;
-use crate::history::vocabulary::{Term, same_name};
+use crate::history::vocabulary::same_name;
 use crate::history::{History, Mark};
 use crate::model::ModelChoice;
 
@@ -43,13 +43,13 @@ pub(in crate::history::formats) fn ignored_fields(
             || given.term(name).is_some()
             || MODEL_FIELDS.iter().any(|known| same_name(known, name))
     };
+    let table = history.extra_field_table();
     // Readers also store a list of keys, and a status such as 404, beside their usual meaning.
     let is_stored_twice = |name: &str, json: &str| {
         given.is_key(name) && json.starts_with('[')
-            || given.is_status(name)
-                && (json == "null" || Term::from_answer(json.trim_matches('"')).is_some())
+            || is_status(name, &table, given)
+                && (json == "null" || answer_term(&name_of(json), &FieldNames::default()).is_some())
     };
-    let table = history.extra_field_table();
     let names =
         table.first_values().filter(|(name, json)| !is_used(name) && !is_stored_twice(name, json));
     names.filter(|_| !given.is_verbatim()).map(|(name, _)| name.to_owned()).collect()

@@ -62,8 +62,9 @@ pub(super) struct Context<'a> {
 
 /// Whether [`apply`] has anything to do. For most histories it does not look at an operation.
 pub(super) fn is_needed(history: &History, given: &FieldNames) -> bool {
+    let table = history.extra_field_table();
     let is_applied = |name: &str| {
-        field_term(name, given).is_some() || given.is_status(name) || given.is_key(name)
+        field_term(name, given).is_some() || is_status(name, &table, given) || given.is_key(name)
     };
     !history.is_recorded()
         && (history.extra_field_names().any(is_applied)
@@ -100,6 +101,12 @@ pub(super) fn apply(history: &mut History, context: Context<'_>) -> Result<(), R
     }
     pass.finish();
     Ok(())
+}
+
+/// Whether an extra field holds the status or the error of its operation.
+fn is_status(name: &str, table: &ExtraFields, given: &FieldNames) -> bool {
+    !given.ignores(name)
+        && (given.is_status(name) || table.status_names.iter().any(|it| it == name))
 }
 
 fn field_term(name: &str, given: &FieldNames) -> Option<Term> {
@@ -194,7 +201,9 @@ impl<'a> Pass<'a> {
         let given = self.context.given;
         let owned = |text: &str| answer_term(text, given).map(|(term, it)| (term, it.to_owned()));
         for (name, json) in self.fields.table.of_operation(operation) {
-            if let Some(answer) = given.is_status(name).then(|| owned(&name_of(json))).flatten() {
+            if let Some(answer) =
+                is_status(name, &self.fields.table, given).then(|| owned(&name_of(json))).flatten()
+            {
                 self.mark_applied(name);
                 return Some(answer);
             }

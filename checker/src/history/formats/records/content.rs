@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::clock::Stamp;
+use super::given::FieldNames;
 use super::proposal::words_of;
 use super::record::{Record, words};
 use super::roles::{Role, plain};
@@ -49,12 +50,24 @@ impl Content {
 }
 
 /// What a field says, by its name and its values.
-pub(super) fn role_of(name: &str, sample: &[Record]) -> Option<Role> {
+pub(super) fn role_of(name: &str, sample: &[Record], given: &FieldNames) -> Option<Role> {
     let by_name = Role::of_field(name);
     let last = name.rsplit('.').next().unwrap_or(name);
     // Beside the time of a begin it is a time, else what was returned.
-    let has_begin =
-        || sample.iter().any(|record| record.get("inv").or(record.get("call")).is_some());
+    let follows = |record: &Record, begin: &str| {
+        let number = |name: &str| match record.get(name).and_then(Stamp::of) {
+            Some(Stamp::Number(time) | Stamp::Date(time)) => Some(time),
+            _ => None,
+        };
+        record.get(name) == Some("null")
+            || number(begin).zip(number(name)).is_some_and(|(a, b)| a <= b)
+    };
+    let has_begin = || {
+        let mut begins = given.fields.iter().filter(|(role, _)| *role == Role::Begin);
+        sample.iter().any(|record| record.get("inv").or(record.get("call")).is_some())
+            || !given.says_end()
+                && begins.any(|(_, begin)| sample.iter().all(|it| follows(it, begin)))
+    };
     if last == "ret" && has_begin() {
         return Some(Role::End);
     }

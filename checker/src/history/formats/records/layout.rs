@@ -57,7 +57,7 @@ impl Layout {
         let mut layout = Layout::default();
         for name in names {
             let role = given.role(name).or_else(|| {
-                role_of(name, sample)
+                role_of(name, sample, given)
                     .filter(|role| given.fields.iter().all(|(given, _)| given != role))
             });
             match role {

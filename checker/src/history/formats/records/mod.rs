@@ -309,6 +309,8 @@ pub(super) fn read(
         }
         other => other.each(source, findings, &mut |record| steps.take(&record, record.line))?,
     };
+    steps.extra_fields.status_names =
+        steps.layout.names(Role::Outcome).map(str::to_owned).collect();
     let doubted = std::mem::take(&mut steps.doubted);
     findings.open(|open| {
         open.doubted = doubted;

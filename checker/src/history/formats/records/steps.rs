@@ -50,7 +50,7 @@ pub(super) struct Step {
 
 /// The steps of a file.
 pub(super) struct Steps<'a> {
-    layout: Layout,
+    pub(super) layout: Layout,
     pub(super) given: &'a FieldNames,
     findings: &'a Findings,
     functions: Functions,
