@@ -1,6 +1,7 @@
 //! What normalisation found out about the operations of a foreign file and an
 //! [`Operation`] cannot hold: conditions on ETags, expiry, and fields that no checker applies.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -23,8 +24,12 @@ pub(crate) struct Annotations {
     details: FxHashMap<OperationId, KeyDetail>,
     /// The argument and the result as the file has them, where `--values alike` changed them.
     recorded_values: FxHashMap<OperationId, (ValueId, ValueId)>,
+    /// What an operation is in the file, where normalisation has made something else of it.
+    origins: FxHashMap<OperationId, Cow<'static, str>>,
     /// The extra fields whose meaning was applied.
     pub(crate) applied_fields: BTreeSet<String>,
+    /// Whether the values were written as EDN.
+    pub(crate) is_edn: bool,
     /// Whether a conditional write became a compare-and-set.
     pub(crate) has_conditions: bool,
     /// The field that first made a transaction of an operation on a range or on several keys.
@@ -71,6 +76,20 @@ impl Annotations {
     pub(crate) fn detail_mut(&mut self, operation: &Operation, field: &str) -> &mut KeyDetail {
         self.detail_field.get_or_insert_with(|| field.to_owned());
         self.details.entry(id(operation)).or_default()
+    }
+
+    /// What an operation is in the file, as the rest of a sentence: "a `delete`".
+    pub(crate) fn origin(&self, operation: &Operation) -> Option<&str> {
+        self.origins.get(&id(operation)).map(|origin| &**origin)
+    }
+
+    /// Records that, unless it is known already.
+    pub(crate) fn keep_origin(
+        &mut self,
+        operation: &Operation,
+        origin: impl Into<Cow<'static, str>>,
+    ) {
+        self.origins.entry(id(operation)).or_insert_with(|| origin.into());
     }
 
     pub(crate) fn has_expiry(&self) -> bool {

@@ -91,7 +91,7 @@ pub(crate) const TABLE: [(Term, &str, &[&str]); 24] = [
         "tag",
         &["etag", "version", "new_version", "generation", "mod_revision", "revision"],
     ),
-    (Term::Found, "found", &["found", "exists", "existed", "present", "hit"]),
+    (Term::Found, "found", &["found", "exists", "existed", "present"]),
     (Term::Deleted, "deleted", &["deleted", "removed", "deleted_count"]),
     (Term::Ack, "ack", &[]),
     (Term::Ttl, "ttl", &["ttl", "ex", "ttl_s", "ttl_sec", "ttl_seconds", "expires_in"]),

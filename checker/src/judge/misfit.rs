@@ -150,7 +150,7 @@ pub(super) fn unless_misfit(
     let named = format!("invalid with `--model {}`", model.name());
     let evidence = as_set.into_iter().chain([OWN_MODEL.to_owned(), named]);
     let findings = vec![RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(evidence)];
-    Judgement { verdict: Verdict::Unknown, findings, witness: None, ..judgement }
+    Judgement { verdict: Verdict::Unknown, findings, witness: None, notes: rest.notes, ..judgement }
 }
 
 /// Whether these reads return lists of nothing but values that a `write` was given.

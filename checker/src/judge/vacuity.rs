@@ -6,7 +6,7 @@ use super::account::vacuous;
 use super::finding::RuleFinding;
 use super::fruitless;
 use crate::history::History;
-use crate::history::formats::interpret::has_read;
+use crate::history::formats::interpret::{has_ranges, has_read};
 use crate::history::operation::{Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::model::Value;
@@ -63,7 +63,7 @@ pub(super) fn unobserved(history: &History) -> Vec<String> {
 
 /// How many keys have operations, and none that says what it saw.
 fn unobserved_keys(history: &History) -> Option<String> {
-    if history.keys.len() < 2 {
+    if history.keys.len() < 2 || has_ranges(history) {
         return None;
     }
     let (mut done, mut seen) = (vec![false; history.keys.len()], vec![false; history.keys.len()]);

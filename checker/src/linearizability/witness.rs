@@ -47,6 +47,8 @@ pub struct Witness {
     clock_error_ns: u64,
     /// The functions of a counter whose answers are its numbers, also where they equal the argument.
     numbered: Vec<&'static str>,
+    /// Values as they are shown, each with the text that replaces it because the file is not JSON.
+    spellings: Vec<(String, String)>,
 }
 
 /// One operation of a witness, with its names and values as they came.
@@ -165,6 +167,7 @@ impl Witness {
             because: words.because(&certificate),
             digits,
             clock_error_ns: history.clock_error_ns(),
+            spellings: Vec::new(),
             numbered: Vec::new(),
         })
     }

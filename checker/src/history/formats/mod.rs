@@ -134,6 +134,11 @@ impl EdnValue {
     }
 }
 
+/// A value of a history as EDN.
+pub(crate) fn edn_text(json: &str) -> String {
+    edn::json::form_of(json).to_string()
+}
+
 /// What a file cannot say about itself.
 #[derive(Debug, Clone, Default)]
 pub struct ReadOptions {
@@ -215,6 +220,9 @@ fn understand_as(
     leftovers::check_given_names(&history, fields, &dropped)?;
     if !history.is_recorded() && !fields.is_verbatim() {
         functions::translate(&mut history, fields, format, &open);
+    }
+    if matches!(format, Format::Edn | Format::PorcupineKv | Format::JepsenLog) {
+        history.annotations_mut().is_edn = true;
     }
     let question = RefCell::default();
     let given = Given { format, options, order, open: &open, question: &question };

@@ -11,19 +11,24 @@ use super::text::{Findings, Source};
 use crate::history::extra_fields::object_fields;
 use crate::history::read::LINE_BYTES_MAX;
 
-/// New names by old ones. `data.op` is the field `op` of the object `data`.
+/// What to change in each line. `data.op` is the field `op` of the object `data`.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Renames(pub(super) Vec<(String, &'static str)>);
+pub(super) struct Renames {
+    /// Old names with their new ones.
+    pub(super) names: Vec<(String, &'static str)>,
+    /// Fields that are taken out of their objects, since the fast readers do not look into these.
+    pub(super) nested: Vec<String>,
+}
 
 impl Renames {
     fn new_name<'a>(&self, path: &'a str) -> &'a str {
-        self.0.iter().find(|(old, _)| old == path).map_or(path, |(_, new)| new)
+        self.names.iter().find(|(old, _)| old == path).map_or(path, |(_, new)| new)
     }
 
-    /// Whether a field within this one is renamed.
+    /// Whether a field is taken out of this one.
     fn opens(&self, path: &str) -> bool {
         let is_within = |old: &str| old.strip_prefix(path).is_some_and(|it| it.starts_with('.'));
-        self.0.iter().any(|(old, _)| is_within(old))
+        self.nested.iter().any(|nested| is_within(nested))
     }
 
     fn push_json(&self, object: &[u8], prefix: &str, out: &mut Vec<String>) -> Option<()> {

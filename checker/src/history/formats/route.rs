@@ -51,7 +51,7 @@ pub(super) fn choose<'a>(
     };
     let start = &text.head[..SAMPLE_BYTES.min(text.head.len())];
     let keeps_names = given.is_verbatim() && writing == Writing::Json;
-    if !is_named && is_known(&writing, start, keeps_names)? {
+    if !is_named && is_known(&writing, start, given)? {
         return Ok(Route::Known(text));
     }
     let sample = sample(&writing, &text.head, given)?;
@@ -59,7 +59,7 @@ pub(super) fn choose<'a>(
     if let Some(renames) = renames {
         // Whatever is wrong with the file is reported when all of it is read.
         let trial = renamed(Text::of(start.to_vec()), &writing, &renames, &Findings::default())?;
-        if !trial.head.is_empty() && is_known(&writing, &trial.head, false)? {
+        if !trial.head.is_empty() && is_known(&writing, &trial.head, &given.without_columns())? {
             return Ok(Route::Known(renamed(text, &writing, &renames, findings)?));
         }
     }
@@ -86,7 +86,7 @@ fn renamed<'a>(
 }
 
 /// Whether a fast reader knows every name in these first bytes.
-fn is_known(writing: &Writing, start: &[u8], keeps_names: bool) -> Result<bool, ReadErrorKind> {
+fn is_known(writing: &Writing, start: &[u8], given: &FieldNames) -> Result<bool, ReadErrorKind> {
     let has = |piece: &[u8]| memchr::memmem::find(start, piece).is_some();
     let is_usual_edn = *writing == Writing::Edn
         && [&b":invoke"[..], b":process"].into_iter().all(has)
@@ -95,8 +95,9 @@ fn is_known(writing: &Writing, start: &[u8], keeps_names: bool) -> Result<bool, 
     if is_usual_edn {
         return Ok(true);
     }
-    let sample = sample(writing, start, &FieldNames::default())?;
-    Ok(if keeps_names { sample.needs_own_reader() } else { sample.is_own() })
+    let sample = sample(writing, start, given)?;
+    let keeps_names = given.is_verbatim() && *writing == Writing::Json;
+    Ok(if keeps_names { sample.needs_own_reader() } else { sample.is_own(given) })
 }
 
 fn sample(writing: &Writing, start: &[u8], given: &FieldNames) -> Result<Sample, ReadErrorKind> {

@@ -158,6 +158,8 @@ fn a_field_with_two_meanings_is_asked_about_only_if_the_verdicts_differ() {
         GET,
     ];
     assert_decided_by(&file(&counted), [("if_version=version", Invalid), ("tag=version", Valid)]);
+    let repeated = file(&[PUT, counted[1], counted[2], GET]);
+    assert_decided_by(&repeated, [("if_version=version", Invalid), ("tag=version", Valid)]);
     let bound = file(&[PUT, r#"delete "key":"a","end_key":"k""#, NONE]);
     assert_decided_by(&bound, [("range_end=end_key", Invalid), ("range_last=end_key", Valid)]);
     let unitless = file(&[r#"put "value":"a","ttl":1"#, GET, NONE]).replace("_ms", "");
@@ -306,6 +308,11 @@ fn a_witness_quotes_the_file() {
     assert!(
         witness(&[PUT, r#"put "value":"b","nx":1"#])
             .because
-            .contains(&"line 2 has nx 1".to_owned())
+            .contains(&"line 2 is a write, with nx 1".to_owned())
     );
+    let edn = "{:process 0 :type :invoke :f :write :value #{:a}} {:process 0 :type :ok :f :write}
+        {:process 0 :type :invoke :f :read} {:process 0 :type :ok :f :read :value nil}";
+    let witness = check(edn, "").witness.unwrap();
+    assert!(witness.sentence.starts_with("write #{:a} by"), "{}", witness.sentence);
+    assert!(witness.text().contains("write #{:a}"), "{}", witness.text());
 }

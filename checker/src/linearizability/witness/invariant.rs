@@ -54,6 +54,7 @@ impl Witness {
             because: breach.because,
             digits,
             clock_error_ns: history.clock_error_ns(),
+            spellings: Vec::new(),
             numbered: numbered(history, choice),
             operations,
         }

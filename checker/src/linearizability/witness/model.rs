@@ -61,6 +61,7 @@ impl Witness {
             because: words.because(),
             digits: words.digits,
             clock_error_ns: history.clock_error_ns(),
+            spellings: Vec::new(),
             numbered: if is_plain { Vec::new() } else { numbered(history, choice) },
         })
     }

@@ -1,9 +1,11 @@
 //! Puts back into a witness what normalisation took out, so that it quotes the file.
 
-use super::{SHOWN_CHARS_MAX, Witness};
+use super::{SHOWN_CHARS_MAX, Witness, WitnessOperation};
 use crate::escape::visible;
 use crate::history::History;
-use crate::history::operation::Outcome;
+use crate::history::annotations::Annotations;
+use crate::history::formats::edn_text;
+use crate::history::operation::{Operation, Outcome};
 
 /// Most operations whose fields are quoted.
 const QUOTED_MAX: usize = 8;
@@ -13,48 +15,83 @@ impl Witness {
     /// their meaning.
     pub(crate) fn quoting_file(mut self, history: &History) -> Witness {
         let Some(annotations) = history.annotations() else { return self };
-        let (mut quotes, mut is_respelled) = (Vec::new(), false);
+        let find = |shown: &WitnessOperation| {
+            let mut operations = history.operations.iter();
+            operations
+                .find(|it| (it.invoke_line(), it.process) == (shown.invoke_line, shown.process))
+        };
+        // The last operations are those that contradict the others.
+        let last = self.operations.len().saturating_sub(QUOTED_MAX);
+        let operations = self.operations[last..].iter().filter_map(find);
+        self.because.extend(operations.filter_map(|it| quote(history, annotations, it)));
+        let mut is_respelled = false;
         for shown in self.operations.iter_mut().filter(|shown| shown.folded == 0) {
-            if let Some((argument, result)) =
-                annotations.recorded_values(shown.invoke_line, shown.process)
-            {
-                let [argument, result] =
-                    [argument, result].map(|it| history.value(it).into_owned());
-                let shows_result =
-                    shown.outcome == Outcome::Ok && (shown.f == "read" || shown.asked.is_some());
-                shown.asked = shown.asked.as_ref().map(|_| argument.clone());
-                shown.value = if shows_result { result } else { argument };
-                is_respelled = true;
-            }
-            let mut operations = history.operations.iter().take(if quotes.len() < QUOTED_MAX {
-                usize::MAX
-            } else {
-                0
-            });
-            let operation = operations
-                .find(|it| (it.invoke_line(), it.process) == (shown.invoke_line, shown.process));
-            let Some(operation) = operation else { continue };
-            let fields = history.extra_fields(operation);
-            let fields = fields.filter(|(name, json)| {
-                annotations.applied_fields.contains(*name) && *json != "null"
-            });
-            let mut fields: Vec<String> = fields
-                .map(|(name, json)| {
-                    format!("{} {}", visible(name, SHOWN_CHARS_MAX), visible(json, SHOWN_CHARS_MAX))
-                })
-                .collect();
-            fields.dedup();
-            let detail = annotations.detail(operation);
-            if fields.is_empty() && detail.is_some_and(|detail| detail.requires_presence) {
-                fields.push("a delete that reports that the key existed".to_owned());
-            }
-            if !fields.is_empty() {
-                quotes.push(format!("line {} has {}", shown.invoke_line, fields.join(", ")));
-            }
+            is_respelled |= restore_values(history, annotations, shown).is_some();
         }
-        let respelled =
-            "values are compared without their wrapping or spelling, as with `--values alike`";
-        self.because.extend(quotes.into_iter().chain(is_respelled.then(|| respelled.to_owned())));
+        if is_respelled {
+            let note =
+                "values are compared without their wrapping or spelling, as with `--values alike`";
+            self.because.push(note.to_owned());
+        }
+        if annotations.is_edn {
+            self.spell_as_edn();
+        }
         self
     }
+
+    /// Keywords, sets and maps are kept as JSON, which their file does not have.
+    fn spell_as_edn(&mut self) {
+        let values = self.operations.iter().flat_map(|it| [Some(&it.value), it.asked.as_ref()]);
+        let values = values.flatten().filter(|json| json.contains('{') || json.contains("\":"));
+        let spelling = |json: &String| {
+            (visible(json, SHOWN_CHARS_MAX), visible(&edn_text(json), SHOWN_CHARS_MAX))
+        };
+        let mut spellings: Vec<(String, String)> = values.map(spelling).collect();
+        // One value may be a part of another.
+        spellings.sort_unstable_by(|one, other| (other.0.len(), one).cmp(&(one.0.len(), other)));
+        spellings.dedup();
+        self.spellings = spellings;
+        self.sentence = self.respelled(self.sentence.clone());
+        self.because = self.because.iter().map(|line| self.respelled(line.clone())).collect();
+    }
+
+    /// A text with the witness's values in the notation of the file.
+    pub(super) fn respelled(&self, text: String) -> String {
+        self.spellings.iter().fold(text, |text, (json, edn)| text.replace(json, edn))
+    }
+}
+
+/// What the file says of an operation besides its values.
+fn quote(history: &History, annotations: &Annotations, operation: &Operation) -> Option<String> {
+    let shown = |text| visible(text, SHOWN_CHARS_MAX);
+    let is_applied =
+        |(name, json): &(&str, &str)| annotations.applied_fields.contains(*name) && *json != "null";
+    let mut fields: Vec<String> = Vec::new();
+    for (name, json) in history.extra_fields(operation).filter(is_applied) {
+        let field = format!("{} {}", shown(name), shown(json));
+        if !fields.contains(&field) {
+            fields.push(field);
+        }
+    }
+    let (line, fields) = (operation.invoke_line(), fields.join(", "));
+    match (annotations.origin(operation), fields.is_empty()) {
+        (Some(origin), true) => Some(format!("line {line} is {origin}")),
+        (Some(origin), false) => Some(format!("line {line} is {origin}, with {fields}")),
+        (None, true) => None,
+        (None, false) => Some(format!("line {line} has {fields}")),
+    }
+}
+
+/// Gives an operation the values that `--values alike` has changed; `None` if it changed none.
+fn restore_values(
+    history: &History,
+    annotations: &Annotations,
+    shown: &mut WitnessOperation,
+) -> Option<()> {
+    let (argument, result) = annotations.recorded_values(shown.invoke_line, shown.process)?;
+    let [argument, result] = [argument, result].map(|it| history.value(it).into_owned());
+    let shows_result = shown.outcome == Outcome::Ok && (shown.f == "read" || shown.asked.is_some());
+    shown.asked = shown.asked.as_ref().map(|_| argument.clone());
+    shown.value = if shows_result { result } else { argument };
+    Some(())
 }

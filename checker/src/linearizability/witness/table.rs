@@ -87,7 +87,7 @@ impl Witness {
                 .node
                 .as_deref()
                 .map_or_else(|| "-".to_owned(), |node| visible(node, SHOWN_CHARS_MAX)),
-            shown,
+            self.respelled(shown),
             operation.complete_line.map_or_else(
                 || operation.invoke_line.to_string(),
                 |complete_line| format!("{}, {complete_line}", operation.invoke_line),

@@ -3,7 +3,8 @@
 
 use rustc_hash::FxHashSet;
 
-use super::{Pass, answer_term};
+use super::{Pass, SHOWN_CHARS_MAX, answer_term};
+use crate::escape::visible;
 use crate::history::formats::interpret::is_acknowledgement;
 use crate::history::formats::records::name_of;
 use crate::history::operation::{Function, KeyId, Operation, Outcome};
@@ -42,6 +43,12 @@ impl Pass<'_> {
             if self.found_nothing(&operation, &written)
                 && self.complete(&mut operation, Outcome::Ok)
             {
+                let origin = if is_read {
+                    "a read that found no key"
+                } else {
+                    "a `delete` that found no key"
+                };
+                self.history.annotations_mut().keep_origin(&operation, origin);
                 operation.f = if is_read { operation.f } else { Function::Read };
                 (operation.argument, operation.observed) = (ValueId::NULL, self.absent());
                 operation.error_kind = None;
@@ -94,6 +101,11 @@ impl Pass<'_> {
             let text = result.map(|result| self.history.value(result).into_owned());
             let is_found = self.fields.get(&operation, Term::Found).is_some_and(|it| it.is_set());
             let absent = self.absent();
+            if let Some(text) = text.as_ref().filter(|_| reading != DeleteResults::Acknowledgements)
+            {
+                let origin = format!("a `delete` that returned {}", visible(text, SHOWN_CHARS_MAX));
+                self.history.annotations_mut().keep_origin(&operation, origin);
+            }
             match (reading, text.as_deref(), result) {
                 // It is the condition that failed, and `conditions` reads that.
                 (_, Some("false" | "0"), _) if self.has_condition(&operation) => {

@@ -66,7 +66,7 @@ impl<'a> Pass<'a> {
 
     pub(super) fn apply_conditions(&mut self) -> Result<(), ReadError> {
         self.ask_whether_version_is_condition();
-        if !self.fields.terms.values().any(|term| CONDITIONS.contains(term)) {
+        if !self.fields.has_any(&CONDITIONS) {
             return Ok(());
         }
         let observed = self.observed();
@@ -87,17 +87,23 @@ impl<'a> Pass<'a> {
     }
 
     /// A write's `version` is usually what the store returned. In stores whose versions count writes
-    /// from 0 it is what the write requires, and then some write has 0.
+    /// from 0 it is what the write requires, and then some write has 0, or two have the same.
     fn ask_whether_version_is_condition(&self) {
         let terms = &self.fields.terms;
-        let has_other = terms.values().any(|term| matches!(term, Term::IfMatch | Term::IfVersion));
+        let has_other = self.fields.has_any(&[Term::IfMatch, Term::IfVersion]);
         let is_open = |name: &&String| same_name(name, "version") && !self.is_given(name);
         let Some(name) = terms.keys().filter(is_open).min().filter(|_| !has_other) else { return };
-        let starts_a_count = |operation: &Operation| {
-            self.is_key_change(operation)
-                && self.fields.named(operation, name).is_some_and(|field| field.json == "0")
-        };
-        if self.history.operations.iter().any(starts_a_count) {
+        let operations = &self.history.operations;
+        let changes =
+            operations.iter().filter(|it| self.is_key_change(it) && it.outcome == Outcome::Ok);
+        let version = |operation: &Operation| self.fields.named(operation, name).map(|it| it.json);
+        let versions: Vec<_> = changes.map(|change| (change.key, version(change))).collect();
+        let mut seen = FxHashSet::default();
+        // A delete may start the count again, and a constant is the version of something else.
+        let has_repeats = versions.iter().any(|it| it.1.is_some() && !seen.insert(it))
+            && versions.iter().any(|(_, version)| *version != versions[0].1)
+            && !operations.iter().any(|operation| self.is_delete(operation));
+        if has_repeats || versions.iter().any(|(_, version)| *version == Some("0")) {
             self.ask(format!("if_version={name}"), format!("tag={name}"));
         }
     }
@@ -208,6 +214,8 @@ impl<'a> Pass<'a> {
         self.apply_refusal(operation, observed);
         if let Some(expected) = expected.filter(|_| operation.f != Function::Cas) {
             let new = if self.is_delete(operation) { absent } else { operation.argument };
+            let origin = if self.is_delete(operation) { "a `delete`" } else { "a write" };
+            self.history.annotations_mut().keep_origin(operation, origin);
             operation.f = Function::Cas;
             operation.argument = self.history.values.pair_of(expected, new);
             self.history.annotations_mut().has_conditions = true;

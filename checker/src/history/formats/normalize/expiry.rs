@@ -41,6 +41,9 @@ impl<'a> Pass<'a> {
     }
 
     pub(super) fn apply_expiry(&mut self) {
+        if !self.fields.has_any(&[Term::Lease, Term::Ttl, Term::TtlMs]) {
+            return;
+        }
         let mut unit_ns = None;
         for index in 0..self.history.operations.len() {
             let operation = self.history.operations[index];

@@ -38,7 +38,7 @@ impl<'a> Pass<'a> {
     /// Replaces all operations by their transactions. Returns false, and changes nothing, if no two rows
     /// belong together or some row cannot be a step.
     pub(super) fn group_transactions(&mut self) -> Result<bool, ReadError> {
-        if !self.fields.terms.values().any(|term| *term == Term::Transaction) {
+        if !self.fields.has_any(&[Term::Transaction]) {
             return Ok(false);
         }
         let groups = self.groups();
@@ -72,7 +72,7 @@ impl<'a> Pass<'a> {
 
     fn identifier(&self, operation: &Operation) -> Option<Field<'a>> {
         let field = self.fields.get(operation, Term::Transaction);
-        field.filter(|field| !matches!(field.json, "null" | "\"\""))
+        field.filter(|field| !matches!(field.json, "null" | "\"\"") && !field.json.starts_with('['))
     }
 
     /// The rows of each transaction. A row without an identifier is a transaction by itself.
@@ -82,11 +82,11 @@ impl<'a> Pass<'a> {
         let mut groups: Vec<Vec<Operation>> = Vec::new();
         let mut open: FxHashMap<(String, &str), usize> = FxHashMap::default();
         for row in rows {
-            self.take(&row, Term::Transaction);
             let Some(field) = self.identifier(&row) else {
                 groups.push(vec![row]);
                 continue;
             };
+            self.mark_applied(field.name);
             let process = match self.context.open.lacks_processes {
                 true => String::new(),
                 false => self.history.process_name(row.process).into_owned(),

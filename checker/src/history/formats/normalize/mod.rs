@@ -19,6 +19,7 @@
 
 mod absence;
 mod conditions;
+mod entries;
 mod expiry;
 pub(super) mod functions;
 mod grouping;
@@ -86,12 +87,13 @@ pub(super) fn apply(history: &mut History, context: Context<'_>) -> Result<(), R
     let mut pass = Pass {
         is_key_value: functions::are_of_key_value_store(history),
         info_times: fields.table.info_times().iter().copied().collect(),
+        may_have_ranges: ranges::may_occur(history, &fields, context.given),
         fields: &fields,
         history,
         context,
         lists_may_be_several_keys: false,
     };
-    pass.lists_may_be_several_keys = pass.do_key_lists_match_values();
+    pass.lists_may_be_several_keys = pass.may_have_ranges && pass.do_key_lists_match_values();
     pass.apply_absence();
     if !pass.group_transactions()? {
         pass.apply_delete_results();
@@ -146,6 +148,10 @@ impl Field<'_> {
 }
 
 impl Fields {
+    fn has_any(&self, terms: &[Term]) -> bool {
+        self.terms.values().any(|term| terms.contains(term))
+    }
+
     /// An operation's field with this meaning. One that is null counts only if there is no other.
     fn get(&self, operation: &Operation, term: Term) -> Option<Field<'_>> {
         let fields = self.table.of_operation(operation).map(|(name, json)| Field { name, json });
@@ -166,6 +172,8 @@ struct Pass<'a> {
     fields: &'a Fields,
     /// Whether no function belongs to another model.
     is_key_value: bool,
+    /// Whether any name in the file may speak of several keys.
+    may_have_ranges: bool,
     /// Whether a list in the field of the key may stand for several keys.
     lists_may_be_several_keys: bool,
     /// When the operation that ends on a line got its error.
@@ -300,6 +308,8 @@ impl<'a> Pass<'a> {
         let absent = self.absent();
         for index in 0..self.history.operations.len() {
             if self.is_delete(&self.history.operations[index]) {
+                let delete = self.history.operations[index];
+                self.history.annotations_mut().keep_origin(&delete, "a `delete`");
                 let operation = &mut self.history.operations[index];
                 (operation.f, operation.argument) = (Function::Write, absent);
                 if operation.outcome == Outcome::Ok {

@@ -4,16 +4,14 @@
 //! that the history names anywhere: a scan has read nothing from those that it did not return.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use serde_json::value::RawValue;
-
-use super::{Field, Pass, step};
+use super::entries::{Entries, items};
+use super::{Field, Fields, Pass, SHOWN_CHARS_MAX, step};
+use crate::escape::visible;
+use crate::history::History;
 use crate::history::error::{ReadError, ReadErrorKind};
-use crate::history::extra_fields::object_fields;
-use crate::history::formats::edn::json::form_of;
-use crate::history::formats::records::name_of;
-use crate::history::formats::{Format, keys};
+use crate::history::formats::FieldNames;
 use crate::history::operation::{Operation, Outcome};
 use crate::history::vocabulary::{Term, same_name};
 
@@ -22,7 +20,7 @@ const STEPS_MAX: usize = 20_000_000;
 
 /// What an operation does to each of its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Access {
+pub(super) enum Access {
     Read,
     Write,
     Delete,
@@ -48,6 +46,13 @@ pub(super) fn is_batch(name: &str) -> bool {
 /// Whether a function reads several keys by its name.
 pub(in crate::history::formats) fn is_batch_read(name: &str) -> bool {
     batch_access(name) == Some(Access::Read)
+}
+
+/// Whether some field or function of a file may speak of several keys.
+pub(super) fn may_occur(history: &History, fields: &Fields, given: &FieldNames) -> bool {
+    fields.has_any(&[Term::RangeEnd, Term::RangeLast, Term::Prefix, Term::Keys])
+        || fields.table.names().any(|name| given.is_key(name))
+        || history.functions.iter().any(is_batch)
 }
 
 /// The keys of a range.
@@ -78,16 +83,8 @@ impl KeyRange {
     }
 }
 
-/// Keys with their values as JSON text.
-type Entries = Vec<(String, String)>;
-
-fn items(json: &str) -> Option<Vec<&str>> {
-    let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
-    Some(items.into_iter().map(RawValue::get).collect())
-}
-
 impl<'a> Pass<'a> {
-    fn access(&self, operation: &Operation) -> Option<Access> {
+    pub(super) fn access(&self, operation: &Operation) -> Option<Access> {
         match self.history.function(operation) {
             "read" => Some(Access::Read),
             "write" => Some(Access::Write),
@@ -96,7 +93,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    fn range_field(&self, operation: &Operation) -> Option<(Term, Field<'a>)> {
+    pub(super) fn range_field(&self, operation: &Operation) -> Option<(Term, Field<'a>)> {
         let is_bound = |field: &Field<'_>| !matches!(field.json, "null" | "false" | "\"\"");
         let field = |term| Some((term, self.fields.get(operation, term).filter(is_bound)?));
         let is_write = self.access(operation) == Some(Access::Write);
@@ -105,7 +102,7 @@ impl<'a> Pass<'a> {
     }
 
     /// The field that lists the keys of an operation, unless that list is the name of one key.
-    fn key_list(&self, operation: &Operation) -> Option<Field<'a>> {
+    pub(super) fn key_list(&self, operation: &Operation) -> Option<Field<'a>> {
         let given = self.context.given;
         let mut fields = self.fields.table.of_operation(operation);
         let (name, json) = fields.find(|(name, json)| {
@@ -138,12 +135,16 @@ impl<'a> Pass<'a> {
     }
 
     pub(super) fn covers_several_keys(&self, operation: &Operation) -> bool {
-        is_batch(self.history.function(operation))
-            || self.range_field(operation).is_some()
-            || self.key_list(operation).is_some()
+        self.may_have_ranges
+            && (is_batch(self.history.function(operation))
+                || self.range_field(operation).is_some()
+                || self.key_list(operation).is_some())
     }
 
     pub(super) fn apply_ranges(&mut self) -> Result<(), ReadError> {
+        if !self.may_have_ranges {
+            return Ok(());
+        }
         let (mut ranges, mut single_keys) = (Vec::new(), BTreeSet::new());
         for (index, operation) in self.history.operations.iter().enumerate() {
             if self.covers_several_keys(operation) {
@@ -184,6 +185,9 @@ impl<'a> Pass<'a> {
                 field.map_or(self.history.function(&operation), |(_, it)| it.name).to_owned();
             self.mark_applied(&name);
             self.history.annotations_mut().multi_key_field.get_or_insert(name);
+            let origin =
+                format!("a `{}`", visible(self.history.function(&operation), SHOWN_CHARS_MAX));
+            self.history.annotations_mut().keep_origin(&operation, origin);
             self.keep_count(&operation, access);
             let f = if access == Access::Read { "r" } else { "w" };
             let seen: Vec<String> =
@@ -225,82 +229,6 @@ impl<'a> Pass<'a> {
             self.mark_applied(name);
             self.history.annotations_mut().detail_mut(operation, name).n_removed = Some(count);
         }
-    }
-
-    fn key_name(&self, json: &str) -> String {
-        match self.context.format {
-            Format::Edn | Format::PorcupineKv if !self.context.open.has_translated_functions => {
-                keys::name_of(&form_of(json))
-            }
-            _ => name_of(json),
-        }
-    }
-
-    /// The keys that an operation names, with the values that it read or wrote; `None` if its values
-    /// have no known shape.
-    fn entries(&self, operation: &Operation) -> Option<Entries> {
-        let access = self.access(operation).filter(|_| self.is_key_value)?;
-        let is_unanswered = access == Access::Read && operation.outcome != Outcome::Ok;
-        let value = if access == Access::Read { operation.observed } else { operation.argument };
-        let (value, argument) = (self.history.value(value), self.history.value(operation.argument));
-        if self.range_field(operation).is_some() {
-            let has_no_entries = is_unanswered || access == Access::Delete || value == "null";
-            return if has_no_entries { Some(Vec::new()) } else { self.pairs(&value) };
-        }
-        let Some(keys) = self
-            .key_list(operation)
-            .map(|field| field.json)
-            .or_else(|| (access != Access::Write && operation.key.is_none()).then_some(&*argument))
-        else {
-            return self.pairs(&value).filter(|_| access == Access::Write);
-        };
-        let keys = items(keys)?.into_iter().map(|key| self.key_name(key));
-        if is_unanswered || access == Access::Delete {
-            return Some(keys.map(|key| (key, "null".to_owned())).collect());
-        }
-        if value.starts_with('{') {
-            let found: BTreeMap<String, String> = self.pairs(&value)?.into_iter().collect();
-            let entry =
-                |key: String| (key.clone(), found.get(&key).map_or("null", |it| it).to_owned());
-            return Some(keys.map(entry).collect());
-        }
-        let values = items(&value).filter(|values| values.len() == keys.len())?;
-        Some(keys.zip(values.into_iter().map(str::to_owned)).collect())
-    }
-
-    /// The entries of `{"a": 1}`, `[["a", 1]]` or `[{"key": "a", "value": 1}]`.
-    fn pairs(&self, json: &str) -> Option<Entries> {
-        if json.starts_with('{') {
-            let members = object_fields(json.as_bytes()).ok()?;
-            return match &members[..] {
-                // A map of EDN whose keys are not names.
-                [(name, pairs)] if name.as_str() == "map" => self.pairs(pairs.get()),
-                _ => {
-                    let key =
-                        |name: &str| self.key_name(&serde_json::Value::from(name).to_string());
-                    Some(
-                        members
-                            .iter()
-                            .map(|(name, it)| (key(name.as_str()), it.get().into()))
-                            .collect(),
-                    )
-                }
-            };
-        }
-        let entry = |item: &str| {
-            if let Some(&[key, value]) = items(item).as_deref() {
-                return Some((self.key_name(key), value.to_owned()));
-            }
-            let members = object_fields(item.as_bytes()).ok()?;
-            let member = |wanted: &str| {
-                members
-                    .iter()
-                    .find(|(name, _)| same_name(name.as_str(), wanted))
-                    .map(|it| it.1.get())
-            };
-            Some((self.key_name(member("key")?), member("value")?.to_owned()))
-        };
-        items(json)?.into_iter().map(entry).collect()
     }
 
     fn range(

@@ -96,13 +96,12 @@ impl FieldNames {
 
     /// Whether the fast readers of known formats cannot take a file as it is.
     pub(in crate::history::formats) fn needs_records(&self) -> bool {
-        let hides_a_column = |name: &str| {
-            EVENT_FIELDS.contains(&name) || ROW_FIELDS.contains(&name) || name.contains('.')
-        };
+        let hides_a_column =
+            |name: &str| EVENT_FIELDS.contains(&name) || ROW_FIELDS.contains(&name);
         self.names_columns()
             || !(self.types.is_empty() && self.functions.is_empty())
             || self.fields.iter().any(|(_, name)| hides_a_column(name))
-            || self.terms.iter().any(|(_, name)| name.contains('.'))
+            || self.field_names().any(|name| name.contains('.'))
     }
 
     /// The renamings that turn the file's names into those of Squall's lines, if the items say no
@@ -113,14 +112,24 @@ impl FieldNames {
             match role {
                 Role::Ignore | Role::Expected if !EVENT_FIELDS.contains(&name.as_str()) => {}
                 role if EVENT_ROLES.contains(role) => {
-                    let is_first = renames.0.iter().all(|(_, new)| *new != role.word());
-                    is_first.then(|| renames.0.push((name.clone(), role.word())))?;
+                    let is_first = renames.names.iter().all(|(_, new)| *new != role.word());
+                    is_first.then(|| renames.names.push((name.clone(), role.word())))?;
                 }
                 _ => return None,
             }
         }
+        renames.nested =
+            self.field_names().filter(|name| name.contains('.')).map(str::to_owned).collect();
         let says_no_more = self.types.is_empty() && self.functions.is_empty();
-        (says_no_more && !renames.0.is_empty()).then_some(renames)
+        (says_no_more && !(renames.names.is_empty() && renames.nested.is_empty()))
+            .then_some(renames)
+    }
+
+    /// What is left to say once the fields of the operations have been renamed.
+    pub(in crate::history::formats) fn without_columns(&self) -> FieldNames {
+        let mut rest = self.clone();
+        rest.fields.retain(|(role, _)| matches!(role, Role::Ignore | Role::Expected));
+        rest
     }
 
     /// All names of fields that the user gave.
@@ -163,7 +172,8 @@ impl FieldNames {
 
     /// The items whose names only the whole file can confirm, each with its word in `--fields`.
     pub(in crate::history::formats) fn late_names(&self) -> Vec<(&'static str, &str)> {
-        let fields = self.fields.iter().filter(|(role, _)| *role == Role::Ignore);
+        let fields =
+            self.fields.iter().filter(|(role, _)| matches!(role, Role::Ignore | Role::Expected));
         let terms = self.terms.iter().filter(|(term, _)| term.is_field());
         let terms = terms.filter(|(term, _)| !matches!(term, Term::Deleted | Term::Ack));
         let fields = fields.map(|(role, name)| (role.word(), name.as_str()));

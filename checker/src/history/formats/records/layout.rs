@@ -54,6 +54,11 @@ impl Layout {
             );
             return Err(Question { what, answers: Vec::new() });
         }
+        // A `txn` with a list in it is not an identifier, and may be the value.
+        let is_term = |name: &str| {
+            let mut values = sample.iter().filter_map(|record| record.get(name));
+            Term::from_field(name).is_some() && !values.any(|value| value.starts_with('['))
+        };
         let mut layout = Layout::default();
         for name in names {
             let role = given.role(name).or_else(|| {
@@ -61,7 +66,7 @@ impl Layout {
                     .filter(|role| given.fields.iter().all(|(given, _)| given != role))
             });
             match role {
-                None if given.term(name).or_else(|| Term::from_field(name)).is_some() => {
+                None if given.term(name).is_some() || is_term(name) => {
                     layout.terms.push(name.to_owned());
                 }
                 Some(Role::Ignore) | None => layout.ignored.push(name.to_owned()),
@@ -199,8 +204,10 @@ impl Layout {
     pub(super) fn is_own(&self) -> bool {
         let known = ["time", "type", "process", "f", "key", "value", "index", "error"];
         let is_own = |name: &str, role: Role| role.word() == name && known.contains(&name);
-        // Which node was asked decides nothing.
-        self.fields.iter().all(|(role, name)| is_own(name, *role) || *role == Role::Node)
+        // Which node was asked decides nothing, and normalisation finds an expected value by itself.
+        self.fields
+            .iter()
+            .all(|(role, name)| is_own(name, *role) || matches!(role, Role::Node | Role::Expected))
     }
 
     /// Leaves one field for each role, unless lines have one or the other.

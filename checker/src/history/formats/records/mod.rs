@@ -106,7 +106,7 @@ impl Sample {
     }
 
     /// Whether Squall's own readers know every name and every time in it.
-    pub(super) fn is_own(&self) -> bool {
+    pub(super) fn is_own(&self, given: &FieldNames) -> bool {
         let has = |name: &str| self.records.iter().any(|record| record.get(name).is_some());
         if self.needs_own_reader() {
             return true;
@@ -118,11 +118,11 @@ impl Sample {
         }
         match self.writing {
             Writing::Table(_) | Writing::Logfmt | Writing::Calls => false,
-            Writing::Json | Writing::Edn if self.has_possible_key() => false,
+            Writing::Json | Writing::Edn if self.has_possible_key(given) => false,
             Writing::Json if has("inv") => {
-                self.records.iter().all(is_own_row) && self.has_own_functions()
+                self.records.iter().all(is_own_row) && self.has_own_functions(given)
             }
-            _ => self.has_own_events() && self.has_own_functions(),
+            _ => self.has_own_events(given) && self.has_own_functions(given),
         }
     }
 
@@ -135,24 +135,23 @@ impl Sample {
     /// Whether every old name occurs, and no new name is taken by another field.
     pub(super) fn can_take(&self, renames: &Renames) -> bool {
         let has = |name: &str| self.records.iter().any(|record| record.get(name).is_some());
-        let is_renamed = |name: &str| renames.0.iter().any(|(old, _)| old == name);
+        let is_renamed = |name: &str| renames.names.iter().any(|(old, _)| old == name);
         // The fast readers take only texts and integers for names.
         let is_name = |old: &str| {
             let mut values = self.records.iter().filter_map(|record| record.get(old));
             values.all(|it| it.starts_with('"') || it == "null" || it.parse::<u64>().is_ok())
         };
-        renames.0.iter().all(|(old, new)| {
+        renames.names.iter().all(|(old, new)| {
             has(old)
                 && (!has(new) || is_renamed(new))
                 && (!matches!(*new, "key" | "node" | "process") || is_name(old))
         })
     }
 
-    fn has_possible_key(&self) -> bool {
+    fn has_possible_key(&self, given: &FieldNames) -> bool {
         !self.has_tuples()
-            && Layout::of(&self.records, &FieldNames::default()).is_ok_and(|layout| {
-                possible_key(&layout, &FieldNames::default(), &self.records).is_some()
-            })
+            && Layout::of(&self.records, given)
+                .is_ok_and(|layout| possible_key(&layout, given, &self.records).is_some())
     }
 
     /// Whether the keys may stand in the values, as in histories of Jepsen's.
@@ -164,7 +163,7 @@ impl Sample {
         self.writing == Writing::Edn && self.records.iter().any(is_pair)
     }
 
-    fn has_own_events(&self) -> bool {
+    fn has_own_events(&self, given: &FieldNames) -> bool {
         let is_known = |record: &Record| {
             record.get("value").is_none_or(|value| !value.starts_with("[["))
                 && record.fields.iter().all(|(name, _)| EVENT_FIELDS.contains(&name.as_str()))
@@ -181,7 +180,13 @@ impl Sample {
         let is_own = |record: &Record| {
             is_own_event(record) && (may_be_nameless || record.get("process").is_some())
         };
-        Layout::of(&self.records, &FieldNames::default()).is_ok_and(|layout| layout.is_own())
+        // Only the general reader joins the two values of a `cas` from two fields.
+        let has_pairs = |layout: &Layout| {
+            let mut conditional =
+                self.records.iter().filter(|it| layout.get(it, Role::Expected).is_some());
+            conditional.all(|record| record.get("f").map(words).as_deref() != Some("cas"))
+        };
+        Layout::of(&self.records, given).is_ok_and(|layout| layout.is_own() && has_pairs(&layout))
             && self.records.iter().all(is_own)
             && self.records.iter().any(begins)
             && !self.has_reused_processes()
@@ -209,10 +214,11 @@ impl Sample {
         })
     }
 
-    fn has_own_functions(&self) -> bool {
+    fn has_own_functions(&self, given: &FieldNames) -> bool {
         let names: BTreeSet<String> =
             self.records.iter().filter_map(|record| record.get("f")).map(words).collect();
-        let functions = Functions::of(names.into_iter(), &FieldNames::default(), |_| false);
+        let names = names.into_iter().filter(|name| !given.ignores(name));
+        let functions = Functions::of(names, given, |_| false);
         functions.is_ok_and(|functions| !functions.rename())
     }
 }
