@@ -90,7 +90,7 @@ impl Functions {
 
     /// Whether some name has another one here.
     pub(super) fn rename(&self) -> bool {
-        self.0.iter().any(|(theirs, ours)| theirs != ours || ours == "delete")
+        self.0.iter().any(|(theirs, ours)| theirs != ours)
     }
 
     /// Adds the functions that the begin of the file did not have.
