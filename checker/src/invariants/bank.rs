@@ -5,10 +5,11 @@
 //! violation by themselves. So does an account without a balance, and for `bank` a balance below 0,
 //! which Jepsen forbids unless its test allows it; `overdraft-bank` allows it. Two reads that list
 //! different accounts and add up to the same are no proof: an account may have been opened with
-//! nothing in it.
+//! nothing in it. They are valid if transfers explain the difference: one into each new account,
+//! and one out of each account that is gone.
 
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::breach::{Words, shown};
 use super::object::{Act, Object};
@@ -58,6 +59,7 @@ fn judge(object: &Object<'_>, allows_negative: bool) -> Ruling {
     reads.light_sort_by_key(|read| (read.ended_ns, read.place));
     let mut first: Option<(Act<'_>, Balances)> = None;
     let mut doubt = None;
+    let mut transfers = None;
     for read in reads {
         let balances = Balances::of(&read.seen_json()).ok_or_else(|| read.doubt())?;
         let words = || Words::about(object.history, &[read.place]);
@@ -90,7 +92,9 @@ fn judge(object: &Object<'_>, allows_negative: bool) -> Ruling {
         if balances.total != before.total {
             return Ok(Some(changed(object, (first, before.total), (&read, balances.total))));
         }
-        if balances.accounts != before.accounts {
+        if balances.accounts != before.accounts
+            && !transfers.get_or_insert_with(|| Transfers::new(object)).explain(before, &balances)
+        {
             doubt.get_or_insert_with(|| {
                 format!(
                     "the reads on lines {} and {} list different accounts with the same total, and one may have been opened or closed",
@@ -101,6 +105,49 @@ fn judge(object: &Object<'_>, allows_negative: bool) -> Ruling {
         }
     }
     doubt.map_or(Ok(None), Err)
+}
+
+/// The accounts that transfers may have emptied or opened.
+#[derive(Default)]
+struct Transfers {
+    sources: BTreeSet<String>,
+    targets: BTreeSet<String>,
+}
+
+impl Transfers {
+    fn new(object: &Object<'_>) -> Transfers {
+        let mut transfers = Transfers::default();
+        for act in object.acts().filter(|act| act.f == "transfer") {
+            if let Some([from, to]) = transfer_accounts(&act.argument_json()) {
+                transfers.sources.insert(account_name(from).to_owned());
+                transfers.targets.insert(account_name(to).to_owned());
+            }
+        }
+        transfers
+    }
+
+    fn explain(&self, before: &Balances, after: &Balances) -> bool {
+        let all_in = |one: &Balances, other: &Balances, named: &BTreeSet<String>| {
+            let mut extra = one.accounts.iter().filter(|it| other.accounts.binary_search(it).is_err());
+            extra.all(|account| named.contains(account_name(account)))
+        };
+        all_in(before, after, &self.sources) && all_in(after, before, &self.targets)
+    }
+}
+
+/// An account without the quotes and the colon that only some notations give it.
+fn account_name(text: &str) -> &str {
+    text.trim_matches('"').trim_start_matches(':')
+}
+
+/// The JSON texts of the two accounts of `{from, to, amount}`; `None` for any other value.
+pub(crate) fn transfer_accounts(json: &str) -> Option<[&str; 2]> {
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_str(json).ok()?;
+    let field = |name: &str| {
+        let found = fields.iter().find(|(field, _)| account_name(field) == name);
+        found.map(|(_, &value)| value.get()).filter(|value| *value != "null")
+    };
+    field("amount").and(Some([field("from")?, field("to")?]))
 }
 
 fn alone(read: &Act<'_>, what: &'static str, sentence: String, heart: String) -> Breach {

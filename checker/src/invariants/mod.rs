@@ -7,16 +7,16 @@
 //! | `total-queue` | an element that went in never came out, or one came out that never went in ([`queue`]) |
 //! | `ordered-queue` | the same, or a newer element came out before an older one |
 //! | `unique-ids` | an id was given twice ([`unique_ids`]) |
-//! | `tolerant-set` | the last read lacks an acknowledged element, or holds one that was never added ([`tolerant_set`]) |
+//! | `tolerant-set` | a final read lacks an acknowledged element, or holds one that was never added ([`tolerant_set`]) |
 //! | `long-fork` | two reads of the same keys saw two writes in different orders ([`long_fork`]) |
 //! | `lock` | two clients held it at once ([`lock`]) |
 //! | `owner-lock`, `reentrant-lock`, `fenced-lock`, `reentrant-fenced-lock` | two clients held it at once, or one released what it did not hold ([`owned_lock`]) |
 //! | `semaphore-2` | more clients held a permit than there are ([`semaphore`]) |
-//! | `tolerant-counter` | the last read is not a sum of the additions ([`tolerant_counter`]) |
+//! | `tolerant-counter` | a final read is not a sum of the additions ([`tolerant_counter`]) |
 //! | `set-full` | as `tolerant-set`, and an element that was seen is lost ([`tolerant_set`]) |
 //! | `ledger` | more was taken out of an account than was put in ([`ledger`]) |
 //! | `upsert` | a read shows two records where one was to be made ([`upsert`]) |
-//! | `log` | a message was shown twice, out of order or at another offset, or was lost ([`log`]) |
+//! | `log` | a message was shown twice, out of order or at another offset, was lost, or was read before its commit ([`log`]) |
 //! | `bank`, `overdraft-bank` | the total changed, or a balance is missing or below 0 ([`bank`]) |
 //!
 //! These are the promises of Jepsen's own workloads. They are weaker than linearizability, so
@@ -46,8 +46,11 @@ mod tolerant_set;
 mod unique_ids;
 mod upsert;
 
+pub(crate) use self::bank::transfer_accounts;
 pub(crate) use self::breach::{Breach, Exhibit};
+pub(crate) use self::log::{is_log_transaction, unpolled_messages};
 pub(crate) use self::numbers::{contradiction, may_be_foreign};
+pub(crate) use self::object::has_flag;
 use self::object::{Act, Object};
 pub(crate) use self::owned_lock::{gives_numbers, gives_older_number};
 pub(crate) use self::semaphore::most_held;
@@ -66,6 +69,19 @@ const ALGORITHM: &str = "invariant";
 /// What a rule says of an object: nothing, a violation, or why nobody can tell (lower case, without
 /// a full stop).
 type Ruling = Result<Option<Breach>, String>;
+
+/// The first violation among these rulings; without one, the first doubt.
+fn first_breach(rulings: impl Iterator<Item = Ruling>) -> Ruling {
+    let mut result = Ok(None);
+    for ruling in rulings {
+        match ruling {
+            Ok(Some(_)) => return ruling,
+            Err(_) if result.is_ok() => result = ruling,
+            _ => {}
+        }
+    }
+    result
+}
 
 /// The rule of one model.
 pub(crate) struct Rule {

@@ -66,6 +66,17 @@ impl<'a> Object<'a> {
             }
         })
     }
+
+    /// The successful reads that must be complete, each with the words that say so in a sentence:
+    /// the last one, and those that are marked `final?`.
+    pub(super) fn final_reads(&self) -> Vec<(Act<'a>, &'static str)> {
+        let reads = || self.acts().filter(|act| act.f == "read" && act.is_ok());
+        let Some(last) = reads().max_by_key(|read| (read.ended_ns, read.seen_line())) else {
+            return Vec::new();
+        };
+        let marked = reads().filter(|read| read.place != last.place && read.has_flag("final"));
+        [(last, "the last one")].into_iter().chain(marked.map(|it| (it, "a final one"))).collect()
+    }
 }
 
 impl<'a> Act<'a> {
@@ -113,6 +124,12 @@ impl<'a> Act<'a> {
         self.history.value(self.seen_id())
     }
 
+    /// Whether it has a field like Jepsen's `final?` that is true. `name` has lower-case letters
+    /// only, and only the letters of a field's name count.
+    pub(super) fn has_flag(&self, name: &str) -> bool {
+        has_flag(self.history, self.operation, name)
+    }
+
     /// The line of its invocation.
     pub(super) fn invoked_line(&self) -> u64 {
         self.operation.invoke_line()
@@ -132,6 +149,17 @@ impl<'a> Act<'a> {
             self.seen_line()
         )
     }
+}
+
+/// See [`Act::has_flag`].
+pub(crate) fn has_flag(history: &History, operation: &Operation, name: &str) -> bool {
+    let is_named = |field: &str| {
+        let letters = field.bytes().filter(u8::is_ascii_alphabetic);
+        letters.map(|letter| letter.to_ascii_lowercase()).eq(name.bytes())
+    };
+    // A table has no booleans.
+    let is_true = |json: &str| json == "1" || json.trim_matches('"').eq_ignore_ascii_case("true");
+    history.extra_fields(operation).any(|(field, json)| is_named(field) && is_true(json))
 }
 
 /// The reason why an object with this operation is not judged: the model does not have it.

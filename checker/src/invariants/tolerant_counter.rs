@@ -1,8 +1,8 @@
 //! A counter whose reads may be late: `add`, `inc`, `dec`, and `read`; what counts is the last
-//! successful read.
+//! successful read, and every read that is marked `final?`, as Maelstrom's are.
 //!
-//! It must show the sum of every addition that had returned before it began, and of some of those
-//! that were open with it or of unknown outcome. Reads before it may show anything: `counter` is the
+//! Each must show the sum of every addition that had returned before it began, and of some of those
+//! that were open with it or of unknown outcome. Other reads may show anything: `counter` is the
 //! model that promises more. Numbers that additions return are those of one counter ([`numbers`]).
 
 use rustc_hash::FxHashSet;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use super::breach::Words;
 use super::numbers::{self, Addition};
 use super::object::{Act, Object};
-use super::{Breach, Exhibit, Rule, Ruling};
+use super::{Breach, Exhibit, Rule, Ruling, first_breach};
 use crate::history::values::ValueId;
 
 pub(super) static RULE: Rule = Rule {
@@ -38,10 +38,14 @@ fn judge(object: &Object<'_>) -> Ruling {
     if let Some(breach) = numbers::of_additions(object, &additions) {
         return Ok(Some(breach));
     }
-    let reads = object.acts().filter(|act| act.f == "read" && act.is_ok());
-    let Some(read) = reads.max_by_key(|read| (read.ended_ns, read.seen_line())) else {
-        return Ok(None);
-    };
+    first_breach(object.final_reads().iter().map(|read| judge_read(object, &additions, read)))
+}
+
+fn judge_read(
+    object: &Object<'_>,
+    additions: &[Addition<'_>],
+    (read, which): &(Act<'_>, &str),
+) -> Ruling {
     let seen = i128::from(read.seen().integer().ok_or_else(|| read.doubt())?);
     let begun = additions.iter().filter(|addition| addition.act.began_ns <= read.ended_ns);
     let (certain, open): (Vec<&Addition<'_>>, Vec<&Addition<'_>>) =
@@ -49,9 +53,9 @@ fn judge(object: &Object<'_>) -> Ruling {
     let sum: i128 = certain.iter().map(|addition| i128::from(addition.amount)).sum();
     match is_sum(seen - sum, &open) {
         Some(true) => Ok(None),
-        Some(false) => Ok(Some(wrong(object, &read, sum, &certain, &open))),
+        Some(false) => Ok(Some(wrong(object, (read, which), sum, &certain, &open))),
         None => Err(format!(
-            "too many additions were open at the last read, on line {}, to try their sums",
+            "too many additions were open at the read on line {} to try their sums",
             read.seen_line()
         )),
     }
@@ -87,7 +91,7 @@ fn is_sum(rest: i128, open: &[&Addition<'_>]) -> Option<bool> {
 
 fn wrong(
     object: &Object<'_>,
-    read: &Act<'_>,
+    (read, which): (&Act<'_>, &str),
     sum: i128,
     certain: &[&Addition<'_>],
     open: &[&Addition<'_>],
@@ -113,7 +117,7 @@ fn wrong(
     Breach {
         what: "showed a wrong sum at the end",
         sentence: format!(
-            "{}, the last one, shows {}, although {sum} had been added for certain before it began",
+            "{}, {which}, shows {}, although {sum} had been added for certain before it began",
             words.reader(read.place),
             read.seen()
         ),

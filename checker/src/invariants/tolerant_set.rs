@@ -1,24 +1,25 @@
-//! Jepsen's `set`: `add` elements, `read` all of them; what counts is the last successful read.
+//! Jepsen's `set`: `add` elements, `read` all of them; what counts is the last successful read,
+//! and every read that is marked `final?`. Maelstrom's `broadcast` is an `add`.
 //!
-//! It must hold every element whose `add` had returned before the read began, and nothing that
-//! nobody had begun to add by its end. Reads before it may be as old as they like: `set` is the
+//! Each must hold every element whose `add` had returned before the read began, and nothing that
+//! nobody had begun to add by its end. Other reads may be as old as they like: `set` is the
 //! model that promises more. An `add` that failed did not happen, so its element must not be there;
 //! Jepsen's own checker lets it pass.
 //!
-//! `set-full` asks for more of the last read: it holds every element that a read had shown before it
-//! began. And no read lists an element twice, or one that nobody had begun to add.
+//! `set-full` asks for more of these reads: each holds every element that a read had shown before
+//! it began. And no read lists an element twice, or one that nobody had begun to add.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::breach::{Words, counted, shown};
 use super::object::{Act, Object};
-use super::{Breach, Exhibit, Rule, Ruling};
+use super::{Breach, Exhibit, Rule, Ruling, first_breach};
 use crate::history::values::ValueId;
 use crate::model::Value;
 use crate::sorting::LightSort as _;
 
 pub(super) static RULE: Rule = Rule {
-    functions: &["add", "read"],
+    functions: &["add", "broadcast", "read"],
     judge: |object, _| judge(object),
     observes: |act| act.f == "read" && act.is_ok() && act.seen_id() != ValueId::NULL,
     kept: "held every acknowledged element at the last read, and no other",
@@ -32,6 +33,12 @@ pub(super) static FULL: Rule = Rule {
     ..RULE
 };
 
+const ADDS: [&str; 2] = ["add", "broadcast"];
+
+fn is_add(act: &Act<'_>) -> bool {
+    ADDS.contains(&act.f)
+}
+
 fn judge_full(object: &Object<'_>) -> Ruling {
     if let Some(breach) = judge(object)? {
         return Ok(Some(breach));
@@ -40,9 +47,15 @@ fn judge_full(object: &Object<'_>) -> Ruling {
     reads.light_sort_by_key(|read| (read.ended_ns, read.seen_line()));
     let Some(last) = reads.last() else { return Ok(None) };
     let members = |read: &Act<'_>| read.seen().members().ok_or_else(|| read.doubt());
-    let kept: FxHashSet<Value> = members(last)?.into_iter().collect();
+    let mut finals = vec![(*last, "the last one")];
+    let is_other = |(read, _): &(Act<'_>, &str)| read.place != last.place && (RULE.observes)(read);
+    finals.extend(object.final_reads().into_iter().filter(is_other));
+    let mut kept: Vec<FxHashSet<Value>> = Vec::new();
+    for (read, _) in &finals {
+        kept.push(members(read)?.into_iter().collect());
+    }
     let mut begun: FxHashMap<Value, i64> = FxHashMap::default();
-    for add in object.acts().filter(|act| act.f == "add") {
+    for add in object.acts().filter(is_add) {
         let began_ns = begun.entry(add.argument()).or_insert(add.began_ns);
         *began_ns = add.began_ns.min(*began_ns);
     }
@@ -52,8 +65,10 @@ fn judge_full(object: &Object<'_>) -> Ruling {
             if begun.get(&element).is_none_or(|&began_ns| began_ns > read.ended_ns) {
                 return Ok(Some(never_added(object, read, "", &element)));
             }
-            if read.ended_ns < last.began_ns && !kept.contains(&element) {
-                return Ok(Some(forgotten(object, last, read, &element)));
+            for (last, kept) in finals.iter().zip(&kept) {
+                if read.ended_ns < last.0.began_ns && !kept.contains(&element) {
+                    return Ok(Some(forgotten(object, last, read, &element)));
+                }
             }
             if let Some(element) = known.replace(element) {
                 return Ok(Some(listed_twice(object, read, &element)));
@@ -63,10 +78,10 @@ fn judge_full(object: &Object<'_>) -> Ruling {
     Ok(None)
 }
 
-fn forgotten(object: &Object<'_>, last: &Act<'_>, read: &Act<'_>, element: &Value) -> Breach {
+fn forgotten(object: &Object<'_>, (last, which): &(Act<'_>, &str), read: &Act<'_>, element: &Value) -> Breach {
     let words = Words::about(object.history, &[read.place, last.place]);
     let name = shown(element);
-    let add = object.acts().find(|act| act.f == "add" && act.argument() == *element);
+    let add = object.acts().find(|act| is_add(act) && act.argument() == *element);
     let exhibits = add.into_iter().map(|add| Exhibit::whole(add.place)).chain([
         Exhibit::with_items(read.place, &[element.to_string()]),
         Exhibit::with_items(last.place, &[]),
@@ -74,7 +89,7 @@ fn forgotten(object: &Object<'_>, last: &Act<'_>, read: &Act<'_>, element: &Valu
     Breach {
         what: "lost an element",
         sentence: format!(
-            "{}, the last one, lacks {name}, which {} had shown",
+            "{}, {which}, lacks {name}, which {} had shown",
             words.reader(last.place),
             words.reader(read.place)
         ),
@@ -97,22 +112,22 @@ fn listed_twice(object: &Object<'_>, read: &Act<'_>, element: &Value) -> Breach 
 }
 
 fn judge(object: &Object<'_>) -> Ruling {
-    let is_nameless = |act: &Act<'_>| act.f == "add" && act.argument() == Value::Null;
+    let is_nameless = |act: &Act<'_>| is_add(act) && act.argument() == Value::Null;
     if let Some(add) = object.acts().find(is_nameless) {
         return Err(add.doubt());
     }
-    let reads = object.acts().filter(|act| act.f == "read" && act.is_ok());
-    let Some(read) = reads.max_by_key(|read| (read.ended_ns, read.seen_line())) else {
-        return Ok(None);
-    };
-    let adds = || object.acts().filter(|act| act.f == "add");
+    first_breach(object.final_reads().into_iter().map(|read| judge_read(object, read)))
+}
+
+fn judge_read(object: &Object<'_>, (read, which): (Act<'_>, &str)) -> Ruling {
+    let adds = || object.acts().filter(is_add);
     let is_acknowledged = |add: &Act<'_>| add.ended_ns < read.began_ns;
     let seen = read.seen();
     if seen == Value::Null {
         // An empty set, or a client that does not say what it saw.
         let is_doubtful = adds().any(|add| is_acknowledged(&add));
         let reason =
-            || format!("the last read, on line {}, does not say what it saw", read.seen_line());
+            || format!("the read on line {}, {which}, does not say what it saw", read.seen_line());
         return if is_doubtful { Err(reason()) } else { Ok(None) };
     }
     let members: FxHashSet<Value> =
@@ -120,15 +135,15 @@ fn judge(object: &Object<'_>) -> Ruling {
     let lost: Vec<Act<'_>> =
         adds().filter(|add| is_acknowledged(add) && !members.contains(&add.argument())).collect();
     if let Some(first) = lost.iter().min_by_key(|add| (add.ended_ns, add.place)) {
-        return Ok(Some(missing(object, &read, first, lost.len() - 1)));
+        return Ok(Some(missing(object, (&read, which), first, lost.len() - 1)));
     }
     let begun: FxHashSet<Value> =
         adds().filter(|add| add.began_ns <= read.ended_ns).map(|add| add.argument()).collect();
     let strange = members.into_iter().filter(|member| !begun.contains(member)).min();
-    Ok(strange.map(|element| never_added(object, &read, ", the last one,", &element)))
+    Ok(strange.map(|element| never_added(object, &read, &format!(", {which},"), &element)))
 }
 
-fn missing(object: &Object<'_>, read: &Act<'_>, add: &Act<'_>, others: usize) -> Breach {
+fn missing(object: &Object<'_>, (read, which): (&Act<'_>, &str), add: &Act<'_>, others: usize) -> Breach {
     let words = Words::about(object.history, &[read.place, add.place]);
     let name = shown(&add.argument());
     let others = (others > 0)
@@ -136,7 +151,7 @@ fn missing(object: &Object<'_>, read: &Act<'_>, add: &Act<'_>, others: usize) ->
     Breach {
         what: "lost an element",
         sentence: format!(
-            "{}, the last one, lacks {name}, whose add by {} had returned at {}",
+            "{}, {which}, lacks {name}, whose add by {} had returned at {}",
             words.reader(read.place),
             words.process(add.place),
             words.ended(add.place)
@@ -149,8 +164,8 @@ fn missing(object: &Object<'_>, read: &Act<'_>, add: &Act<'_>, others: usize) ->
 
 /// `place` says which read it is, if that matters.
 fn never_added(object: &Object<'_>, read: &Act<'_>, place: &str, element: &Value) -> Breach {
-    let refused = object.refused("add", element);
-    let later = object.acts().find(|act| act.f == "add" && act.argument() == *element);
+    let refused = ADDS.iter().find_map(|f| object.refused(f, element));
+    let later = object.acts().find(|act| is_add(act) && act.argument() == *element);
     let related = refused.or(later).map(|add| add.place);
     let places: Vec<usize> = related.into_iter().chain([read.place]).collect();
     let words = Words::about(object.history, &places);

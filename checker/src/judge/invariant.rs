@@ -6,8 +6,9 @@ use super::finding::{Class, RuleFinding};
 use super::linearizable::{Examination, undecided};
 use super::vacuity::RECORD_READS;
 use crate::history::History;
-use crate::invariants::Rule;
+use crate::invariants::{Rule, unpolled_messages};
 use crate::linearizability::{ObjectResult, Witness, first_violation_of};
+use crate::model::ModelChoice;
 use crate::verdict::Verdict;
 
 /// The findings, at most one per verdict, and the proof of the violation that was certain first.
@@ -24,7 +25,7 @@ pub(super) fn findings(
     };
     if !objects.is_empty() && !objects.iter().any(is_seen) {
         // Nothing was seen to be lost either.
-        return (vec![unseen(name, rule)], None);
+        return (vec![unseen(history, examination, rule)], None);
     }
     let witness =
         first_violation_of(objects).and_then(|object| object.witness(history, examination.model));
@@ -47,8 +48,9 @@ pub(super) fn findings(
     (findings, witness)
 }
 
-fn unseen(name: &'static str, rule: &Rule) -> RuleFinding {
-    vacuous(name, &format!("{}, so nothing is proved", rule.unseen), RECORD_READS)
+fn unseen(history: &History, examination: &Examination, rule: &Rule) -> RuleFinding {
+    let message = format!("{}, so nothing is proved{}", rule.unseen, unpolled(history, examination));
+    vacuous(examination.model.name(), &message, RECORD_READS)
 }
 
 /// Said only if it is so of every object; what holds beside a violation or a doubt is left out.
@@ -60,7 +62,7 @@ fn kept(history: &History, examination: &Examination, rule: &Rule) -> Option<Rul
     let is_observed = |object: &&ObjectResult| rule.is_observed(history, places(object));
     let n_unseen = objects.len() - objects.iter().filter(is_observed).count();
     if n_unseen == objects.len() {
-        return Some(unseen(name, rule));
+        return Some(unseen(history, examination, rule));
     }
     let subject = match objects.len() {
         1 => format!("the {}", examination.model.noun()),
@@ -68,9 +70,19 @@ fn kept(history: &History, examination: &Examination, rule: &Rule) -> Option<Rul
     };
     let unseen = (n_unseen > 0)
         .then(|| format!("{n_unseen} of them were never observed, so they prove nothing"));
-    let message = format!("{subject} {}", rule.kept);
+    let message = format!("{subject} {}{}", rule.kept, unpolled(history, examination));
     let evidence = unseen.into_iter().chain(repeated(history, examination, rule));
     Some(RuleFinding::new(name, Verdict::Valid, message).with_evidence(evidence))
+}
+
+/// The end of the verdict on logs with acknowledged messages that no poll showed.
+fn unpolled(history: &History, examination: &Examination) -> String {
+    let logs = examination.objects.iter().filter(|_| examination.model == ModelChoice::Log);
+    match logs.map(|log| unpolled_messages(history, places(log))).sum::<usize>() {
+        0 => String::new(),
+        1 => "; 1 acknowledged message was never polled".to_owned(),
+        many => format!("; {many} acknowledged messages were never polled"),
+    }
 }
 
 /// What came out again, where the model allows that.

@@ -8,7 +8,7 @@ use super::{CasRegister, Counter, Kv, Model, Mutex, Queue, Register, Set, Value}
 use crate::history::History;
 use crate::history::mark::MODEL;
 use crate::history::operation::{Function, Outcome};
-use crate::invariants::Rule;
+use crate::invariants::{Rule, is_log_transaction};
 
 /// The models that come with the checker. Those from
 /// [`UnorderedQueue`](ModelChoice::UnorderedQueue) on need no order of operations:
@@ -159,7 +159,7 @@ impl ModelChoice {
             ModelChoice::ReentrantFencedLock => &["reentrant-fenced-mutex"],
             ModelChoice::Semaphore(None) => names_with_permits(),
             ModelChoice::TolerantCounter => &["pn-counter", "g-counter"],
-            ModelChoice::SetFull => &["g-set"],
+            ModelChoice::SetFull => &["g-set", "broadcast"],
             _ => &[],
         }
     }
@@ -215,7 +215,7 @@ impl ModelChoice {
             ModelChoice::OverdraftBank => "transfer, read",
             ModelChoice::OrderedQueue => "enqueue, dequeue, drain; in order, each element once",
             ModelChoice::Lock => "acquire, release; one client at a time",
-            ModelChoice::Log => "send, poll, assign, subscribe; messages with offsets",
+            ModelChoice::Log => "send, poll, txn, assign, subscribe; messages with offsets",
             ModelChoice::OwnerLock => "acquire, release; only its owner releases it",
             ModelChoice::ReentrantLock => "acquire, release; its owner may acquire it again",
             ModelChoice::FencedLock => "acquire, release; each owner gets a larger number",
@@ -226,7 +226,7 @@ impl ModelChoice {
                 "acquire, release; semaphore-2 has 2 permits, semaphore-3 has 3"
             }
             ModelChoice::PlainCounter => "add, inc, dec, read; what additions return is not judged",
-            ModelChoice::TolerantCounter => "add, inc, dec, read; right at the last read",
+            ModelChoice::TolerantCounter => "add, inc, dec, read; right at each final read",
             ModelChoice::SetFull => "add, read; may be late, loses nothing that was seen",
             ModelChoice::Ledger => "transfer of [account, amount]; no account is overdrawn",
             ModelChoice::Upsert => "upsert, read; no record is made twice",
@@ -268,8 +268,10 @@ impl ModelChoice {
     pub fn guessed(history: &History) -> ModelChoice {
         let names: BTreeSet<&str> = history.functions.iter().collect();
         let any = |wanted: &[&str]| wanted.iter().any(|name| names.contains(name));
-        if any(&["send", "poll"]) {
+        if any(&["send", "poll"]) || any(&["txn"]) && has_log_transactions(history) {
             ModelChoice::Log
+        } else if any(&["broadcast"]) {
+            ModelChoice::SetFull
         } else if any(&["drain"]) {
             ModelChoice::UnorderedQueue
         } else if any(&["generate"]) {
@@ -296,6 +298,13 @@ impl ModelChoice {
             ModelChoice::Register
         }
     }
+}
+
+/// Whether transactions send and poll. The first one with any steps tells.
+fn has_log_transactions(history: &History) -> bool {
+    let transactions = history.operations.iter().filter(|it| history.function(it) == "txn");
+    let mut values = transactions.map(|transaction| history.value(transaction.argument));
+    values.find(|value| value.starts_with("[[")).is_some_and(|value| is_log_transaction(&value))
 }
 
 /// Whether all that happens are transfers of signed amounts, each into or out of one account.

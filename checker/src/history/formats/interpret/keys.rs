@@ -9,7 +9,7 @@
 use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
 
-use super::at_line;
+use super::{at_line, transactions};
 use crate::history::History;
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::formats::Format;
@@ -54,8 +54,17 @@ impl Tuples {
         {
             let names_its_key = |operation: &Operation| {
                 let rest = history.values.pair(operation.argument).map(|(_, rest)| rest);
-                operation.f == Function::Read && rest.is_some_and(|rest| is_nothing(history, rest))
+                // Steps like `[:r 0 nil]` give no value either.
+                let has_steps = |rest| transactions::parts(&history.value(rest)).is_some();
+                match history.function(operation) {
+                    "read" => rest.is_some_and(|rest| is_nothing(history, rest) || has_steps(rest)),
+                    "txn" => rest.is_some_and(has_steps),
+                    _ => false,
+                }
             };
+            if is_set_without_keys(history) {
+                return Tuples::No;
+            }
             return if operations.iter().any(names_its_key) { Tuples::Yes } else { Tuples::Likely };
         }
         let first = operations[0].argument;
@@ -94,6 +103,26 @@ impl Tuples {
         };
         Some(note.to_owned())
     }
+}
+
+/// Whether this is a set whose reads all return a plain list, and none `[key list]`. Its values
+/// cannot be split then, whatever the reads were invoked with.
+fn is_set_without_keys(history: &History) -> bool {
+    let is_list = |value: ValueId| {
+        let json = history.value(value);
+        json.starts_with('[') || json.starts_with("{\"set\":")
+    };
+    let is_plain_list = |seen: ValueId| {
+        let is_tuple = |(key, rest)| can_be_a_key(history, key) && !can_be_a_key(history, rest);
+        is_list(seen) && !history.values.pair(seen).is_some_and(is_tuple)
+    };
+    let operations = || history.operations.iter();
+    let reads = operations().filter(|it| it.f == Function::Read && it.outcome == Outcome::Ok);
+    // A read that is invoked with its key alone may answer with the value alone.
+    let mut reads = reads.filter(|read| !can_be_a_key(history, read.argument)).peekable();
+    operations().all(|operation| matches!(history.function(operation), "add" | "read"))
+        && reads.peek().is_some()
+        && reads.all(|read| read.observed().is_some_and(is_plain_list))
 }
 
 fn is_of_lock(history: &History, operation: &Operation) -> bool {

@@ -1,0 +1,101 @@
+//! Cycles of write-read edges (G1c): committed transactions, each of which polled a message that
+//! the next one sent. Read committed forbids them.
+
+use std::collections::VecDeque;
+
+use rustc_hash::FxHashMap;
+
+use super::calls::{Calls, Message};
+use super::messages::Messages;
+use super::{Checked, breach};
+
+/// Most edges of a cycle that are spelled out.
+const EDGES_SHOWN_MAX: usize = 10;
+
+/// For each transaction, the transactions whose messages it polled, with one such message.
+type Graph = Vec<Vec<(usize, Message)>>;
+
+/// # Errors
+/// If there is a cycle.
+pub(super) fn check(calls: &Calls<'_>, messages: &Messages<'_>) -> Checked<()> {
+    // Only an operation that both sends and polls can be on a cycle.
+    let transactions: Vec<_> = (calls.all.iter())
+        .filter(|call| call.acknowledged().next().is_some() && call.polled().next().is_some())
+        .collect();
+    let nodes: FxHashMap<usize, usize> =
+        transactions.iter().enumerate().map(|(node, call)| (call.act.place, node)).collect();
+    let writer = |message: Message| {
+        let facts = messages.facts.get(&message).filter(|facts| facts.sends == 1)?;
+        Some((*nodes.get(&facts.sender.place)?, message))
+    };
+    let graph: Graph = (transactions.iter().enumerate())
+        .map(|(node, call)| {
+            let edges = call.polled().filter_map(|(message, _)| writer(message));
+            edges.filter(|(writer, _)| *writer != node).collect()
+        })
+        .collect();
+    let Some(start) = node_on_cycle(&graph) else { return Ok(()) };
+    let cycle = shortest_cycle(&graph, start);
+    let operations: Vec<usize> =
+        cycle.iter().map(|(node, _)| transactions[*node].act.place).collect();
+    let what = "has transactions that read each other's messages (G1c)";
+    let label = "read before the commit".to_owned();
+    Err(breach(calls.history, what, &operations, label, |words| {
+        let edge = |(index, (_, message)): (usize, &(usize, Message))| {
+            format!(
+                "{} polled {} in {}, which {} sent",
+                words.process(operations[index]),
+                calls.value(*message),
+                calls.key(message.key),
+                words.process(operations[(index + 1) % operations.len()])
+            )
+        };
+        let edges: Vec<String> = cycle.iter().enumerate().take(EDGES_SHOWN_MAX).map(edge).collect();
+        let more = if cycle.len() > EDGES_SHOWN_MAX { "; and so on" } else { "" };
+        format!(
+            "none of these {} transactions can have committed first: {}{more}",
+            cycle.len(),
+            edges.join("; ")
+        )
+    }))
+}
+
+/// A depth-first search without recursion.
+fn node_on_cycle(graph: &Graph) -> Option<usize> {
+    let mut next_edge = vec![0; graph.len()];
+    let mut is_on_path = vec![false; graph.len()];
+    for root in 0..graph.len() {
+        let mut path = vec![root];
+        while let Some(&node) = path.last() {
+            let edge = graph[node].get(next_edge[node]);
+            is_on_path[node] = edge.is_some();
+            match edge {
+                Some(&(target, _)) if is_on_path[target] => return Some(target),
+                Some(&(target, _)) => {
+                    next_edge[node] += 1;
+                    path.push(target);
+                }
+                None => drop(path.pop()),
+            }
+        }
+    }
+    None
+}
+
+/// The nodes of the shortest cycle through `start`, each with the message of its outgoing edge.
+fn shortest_cycle(graph: &Graph, start: usize) -> Vec<(usize, Message)> {
+    let mut reached_by: Vec<Option<(usize, Message)>> = vec![None; graph.len()];
+    let mut queue = VecDeque::from([start]);
+    while let Some(node) = queue.pop_front().filter(|_| reached_by[start].is_none()) {
+        for &(target, message) in &graph[node] {
+            if reached_by[target].is_none() {
+                reached_by[target] = Some((node, message));
+                queue.push_back(target);
+            }
+        }
+    }
+    let previous = |&(node, _): &(usize, Message)| reached_by[node].filter(|_| node != start);
+    let mut cycle: Vec<_> = std::iter::successors(reached_by[start], previous).collect();
+    cycle.reverse();
+    cycle
+}

@@ -1,0 +1,205 @@
+//! Which message is at which offset, by all acknowledged sends and successful polls.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::ops::Range;
+
+use rustc_hash::FxHashMap;
+
+use super::calls::{Calls, Key, Message, Step};
+use super::{Checked, breach};
+use crate::invariants::object::Act;
+
+/// What is known about one message.
+pub(super) struct Facts<'a> {
+    /// Its first send that may have happened, or else its first send.
+    pub(super) sender: Act<'a>,
+    /// How many of its sends may have happened.
+    pub(super) sends: usize,
+    /// At how many offsets it is.
+    copies: usize,
+    /// The first of these.
+    first_offset: u64,
+    /// Whether any poll showed it, even one that was aborted.
+    pub(super) is_polled: bool,
+}
+
+/// What is at one offset.
+pub(super) struct Slot {
+    pub(super) message: Message,
+    /// The first operation that shows it there.
+    pub(super) source: usize,
+    /// When the first successful poll of it returned.
+    pub(super) polled_ns: Option<i64>,
+    /// Whether any poll showed it, even one that was aborted.
+    pub(super) is_polled: bool,
+}
+
+/// All messages of a log.
+pub(super) struct Messages<'a> {
+    /// Has every message that is at an offset.
+    pub(super) facts: FxHashMap<Message, Facts<'a>>,
+    pub(super) slots: BTreeMap<(Key, u64), Slot>,
+}
+
+impl<'a> Messages<'a> {
+    /// # Errors
+    /// If a poll shows what was never sent, or operations disagree about an offset.
+    pub(super) fn index(calls: &Calls<'a>) -> Checked<Messages<'a>> {
+        let mut messages = Messages { facts: FxHashMap::default(), slots: BTreeMap::new() };
+        for call in &calls.all {
+            let answered = call.acknowledged().map(|(message, _)| message);
+            // A file may have the value in the completion alone.
+            let only_answered = answered.filter(|message| !call.sends.contains(message));
+            for message in call.sends.iter().copied().chain(only_answered) {
+                messages.record_send(call.act, message);
+            }
+        }
+        for call in calls.all.iter().filter(|call| call.act.is_ok()) {
+            for step in &call.steps {
+                match step {
+                    Step::Send(message, Some(offset)) => {
+                        messages.record_offset(calls, &call.act, *message, *offset)?;
+                    }
+                    Step::Poll(Some(records)) => {
+                        for &(message, offset) in records {
+                            messages.record_poll(calls, &call.act, message, offset)?;
+                        }
+                    }
+                    Step::Send(_, None) | Step::Poll(None) => {}
+                }
+            }
+        }
+        for (message, offset) in calls.all.iter().flat_map(|call| call.polled()) {
+            if let Some(facts) = messages.facts.get_mut(&message) {
+                facts.is_polled = true;
+            }
+            if let Some(slot) = messages.slots.get_mut(&(message.key, offset)) {
+                slot.is_polled |= slot.message == message;
+            }
+        }
+        Ok(messages)
+    }
+
+    /// The messages of a key at these offsets.
+    pub(super) fn at(&self, key: Key, offsets: Range<u64>) -> impl Iterator<Item = (u64, &Slot)> {
+        let slots = self.slots.range((key, offsets.start)..(key, offsets.end));
+        slots.map(|((_, offset), slot)| (*offset, slot))
+    }
+
+    /// The earliest moment at which a message at an offset can have been in the log.
+    pub(super) fn sent_ns(&self, slot: &Slot) -> i64 {
+        self.facts[&slot.message].sender.began_ns
+    }
+
+    fn record_send(&mut self, sender: Act<'a>, message: Message) {
+        let new = Facts { sender, sends: 0, copies: 0, first_offset: 0, is_polled: false };
+        let facts = self.facts.entry(message).or_insert(new);
+        if !sender.is_failed() {
+            if facts.sends == 0 || sender.began_ns < facts.sender.began_ns {
+                facts.sender = sender;
+            }
+            facts.sends += 1;
+        }
+    }
+
+    fn record_poll(
+        &mut self,
+        calls: &Calls<'_>,
+        poll: &Act<'_>,
+        message: Message,
+        offset: u64,
+    ) -> Checked<()> {
+        let facts = self.facts.get(&message);
+        if facts.is_none_or(|facts| facts.sends == 0) {
+            let why = if facts.is_some() { "whose send had failed" } else { "which nobody sent" };
+            let sender = facts.map(|facts| facts.sender.place);
+            let operations: Vec<usize> = sender.into_iter().chain([poll.place]).collect();
+            let what = "showed a message that was never sent";
+            return Err(breach(calls.history, what, &operations, "never sent".into(), |words| {
+                let (value, key) = (calls.value(message), calls.key(message.key));
+                format!("{} read {value} in {key}, {why}", words.process(poll.place))
+            }));
+        }
+        self.record_offset(calls, poll, message, offset)?;
+        if let Some(slot) = self.slots.get_mut(&(message.key, offset)) {
+            slot.polled_ns = Some(slot.polled_ns.unwrap_or(i64::MAX).min(poll.ended_ns));
+        }
+        Ok(())
+    }
+
+    fn record_offset(
+        &mut self,
+        calls: &Calls<'_>,
+        act: &Act<'_>,
+        message: Message,
+        offset: u64,
+    ) -> Checked<()> {
+        let (key, value) = (|| calls.key(message.key), || calls.value(message));
+        match self.slots.entry((message.key, offset)) {
+            Entry::Occupied(slot) if slot.get().message == message => return Ok(()),
+            Entry::Occupied(slot) => {
+                let (other, source) = (calls.value(slot.get().message), slot.get().source);
+                let (what, label) = ("has two messages at one offset", format!("{other} was there"));
+                return Err(breach(calls.history, what, &[source, act.place], label, |words| {
+                    format!(
+                        "{} and {} were told that offset {offset} of {} holds {other} and {}",
+                        words.process(source),
+                        words.process(act.place),
+                        key(),
+                        value()
+                    )
+                }));
+            }
+            Entry::Vacant(slot) => {
+                slot.insert(Slot { message, source: act.place, polled_ns: None, is_polled: false });
+            }
+        }
+        let Some(facts) = self.facts.get_mut(&message) else { return Ok(()) };
+        facts.copies += 1;
+        if facts.copies == 1 {
+            facts.first_offset = offset;
+        }
+        if facts.copies <= facts.sends {
+            return Ok(());
+        }
+        let other = facts.first_offset;
+        let copies = self.slots.values().filter(|slot| slot.message == message);
+        let operations: Vec<usize> = copies.map(|slot| slot.source).chain([act.place]).collect();
+        let label = format!("{} was at {other}", value());
+        Err(breach(calls.history, "has one message twice", &operations, label, |words| {
+            format!(
+                "{} saw {} at offset {offset} of {}, and it is at offset {other}, too",
+                words.process(act.place),
+                value(),
+                key()
+            )
+        }))
+    }
+}
+
+/// # Errors
+/// If a producer's acknowledged send to a key has a lower offset than its previous one.
+pub(super) fn check_producers(calls: &Calls<'_>) -> Checked<()> {
+    let mut latest: FxHashMap<(u64, Key), (u64, Message, usize)> = FxHashMap::default();
+    for call in &calls.all {
+        for (message, offset) in call.acknowledged() {
+            let Some(offset) = offset else { continue };
+            let (producer, send) = ((call.act.process(), message.key), call.act.place);
+            let previous = latest.insert(producer, (offset, message, send));
+            if let Some((higher, earlier, first)) = previous.filter(|it| it.0 > offset) {
+                let (what, label) = ("reordered a producer's messages", format!("after {higher}"));
+                return Err(breach(calls.history, what, &[first, send], label, |words| {
+                    format!(
+                        "{} sent {} to {} and got offset {higher}, then sent {} and got offset {offset}",
+                        words.process(send),
+                        calls.value(earlier),
+                        calls.key(message.key),
+                        calls.value(message)
+                    )
+                }));
+            }
+        }
+    }
+    Ok(())
+}
