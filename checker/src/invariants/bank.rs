@@ -128,7 +128,8 @@ impl Transfers {
 
     fn explain(&self, before: &Balances, after: &Balances) -> bool {
         let all_in = |one: &Balances, other: &Balances, named: &BTreeSet<String>| {
-            let mut extra = one.accounts.iter().filter(|it| other.accounts.binary_search(it).is_err());
+            let mut extra =
+                one.accounts.iter().filter(|it| other.accounts.binary_search(it).is_err());
             extra.all(|account| named.contains(account_name(account)))
         };
         all_in(before, after, &self.sources) && all_in(after, before, &self.targets)

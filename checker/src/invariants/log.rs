@@ -29,6 +29,9 @@ use super::object::Object;
 use super::{Breach, Exhibit, Rule, Ruling};
 use crate::history::History;
 
+/// The flag of an `assign` that reads from the first message: `seek-to-beginning?`.
+pub(crate) const SEEK_TO_BEGINNING: &str = "seektobeginning";
+
 pub(super) static RULE: Rule = Rule {
     functions: &["send", "poll", "txn", "assign", "subscribe", "crash", "debug-topic-partitions"],
     judge: |object, _| judge(object),

@@ -48,7 +48,7 @@ mod upsert;
 
 pub(crate) use self::bank::transfer_accounts;
 pub(crate) use self::breach::{Breach, Exhibit};
-pub(crate) use self::log::{is_log_transaction, unpolled_messages};
+pub(crate) use self::log::{SEEK_TO_BEGINNING, is_log_transaction, unpolled_messages};
 pub(crate) use self::numbers::{contradiction, may_be_foreign};
 pub(crate) use self::object::has_flag;
 use self::object::{Act, Object};

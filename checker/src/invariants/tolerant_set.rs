@@ -78,7 +78,12 @@ fn judge_full(object: &Object<'_>) -> Ruling {
     Ok(None)
 }
 
-fn forgotten(object: &Object<'_>, (last, which): &(Act<'_>, &str), read: &Act<'_>, element: &Value) -> Breach {
+fn forgotten(
+    object: &Object<'_>,
+    (last, which): &(Act<'_>, &str),
+    read: &Act<'_>,
+    element: &Value,
+) -> Breach {
     let words = Words::about(object.history, &[read.place, last.place]);
     let name = shown(element);
     let add = object.acts().find(|act| is_add(act) && act.argument() == *element);
@@ -143,7 +148,12 @@ fn judge_read(object: &Object<'_>, (read, which): (Act<'_>, &str)) -> Ruling {
     Ok(strange.map(|element| never_added(object, &read, &format!(", {which},"), &element)))
 }
 
-fn missing(object: &Object<'_>, (read, which): (&Act<'_>, &str), add: &Act<'_>, others: usize) -> Breach {
+fn missing(
+    object: &Object<'_>,
+    (read, which): (&Act<'_>, &str),
+    add: &Act<'_>,
+    others: usize,
+) -> Breach {
     let words = Words::about(object.history, &[read.place, add.place]);
     let name = shown(&add.argument());
     let others = (others > 0)

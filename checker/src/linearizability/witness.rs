@@ -49,6 +49,8 @@ pub struct Witness {
     numbered: Vec<&'static str>,
     /// Values as they are shown, each with the text that replaces it because the file is not JSON.
     spellings: Vec<(String, String)>,
+    /// The invocation lines of the `assign` operations that seek to the beginning of a log.
+    seeks: Vec<u64>,
 }
 
 /// One operation of a witness, with its names and values as they came.
@@ -169,6 +171,7 @@ impl Witness {
             clock_error_ns: history.clock_error_ns(),
             spellings: Vec::new(),
             numbered: Vec::new(),
+            seeks: Vec::new(),
         })
     }
 

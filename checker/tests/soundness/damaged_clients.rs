@@ -173,8 +173,20 @@ fn has_log(ops: &[Op]) -> bool {
     }
     let values: BTreeSet<String> = log.values().map(Value::to_string).collect();
     let (first, last) = (polled.first().copied(), polled.last().copied());
-    let is_lost =
-        |offset: &u64| Some(*offset) > first && Some(*offset) < last && !polled.contains(offset);
+    // A poll of unknown outcome may have consumed it before anybody read past it.
+    let may_be_consumed = |offset: u64| {
+        let next = polled.range(offset..).next();
+        let shows_next = |op: &&Op| {
+            let mut messages = op.seen[0][1]["x"].as_array().into_iter().flatten();
+            op.how == End::Ok && messages.any(|message| message[0].as_u64() == next.copied())
+        };
+        let passed = ops.iter().filter(shows_next).map(|op| op.ended).min();
+        ops.iter().any(|op| op.f == "poll" && op.how == End::Unknown && Some(op.began) <= passed)
+    };
+    let is_lost = |offset: &u64| {
+        let is_between = Some(*offset) > first && Some(*offset) < last;
+        is_between && !polled.contains(offset) && !may_be_consumed(*offset)
+    };
     if values.len() < log.len() || log.keys().any(is_lost) {
         return false;
     }
@@ -182,6 +194,13 @@ fn has_log(ops: &[Op]) -> bool {
     let mut stands: BTreeMap<&str, Option<u64>> = BTreeMap::new();
     let mut in_order: Vec<&Op> = ops.iter().collect();
     in_order.sort_by_key(|op| op.began);
+    let mut last_sent: BTreeMap<&str, Option<u64>> = BTreeMap::new();
+    for op in in_order.iter().filter(|op| op.f == "send" && op.how != End::Fail) {
+        let offset = op.seen[0][2][0].as_u64().filter(|_| op.how == End::Ok);
+        if last_sent.insert(&op.name, offset).flatten() > offset && offset.is_some() {
+            return false;
+        }
+    }
     for op in in_order.into_iter().filter(|op| op.f != "send" && op.how != End::Fail) {
         if op.how == End::Unknown {
             // Who goes on after a timeout may begin anew.

@@ -12,7 +12,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::calls::{Call, Calls, Key, Message, Step};
 use super::messages::{Messages, Slot};
-use super::{Checked, breach};
+use super::{Checked, SEEK_TO_BEGINNING, breach};
 use crate::invariants::object::Act;
 
 /// What consumers have read, beyond the messages that they reported.
@@ -128,7 +128,7 @@ impl<'a> Consumer<'a> {
     fn assigned(assign: &Call<'a>) -> Consumer<'a> {
         Consumer {
             keys: assign.keys.iter().copied().collect(),
-            is_from_beginning: assign.act.has_flag("seektobeginning"),
+            is_from_beginning: assign.act.has_flag(SEEK_TO_BEGINNING),
             ..Consumer::unassigned(assign.act)
         }
     }

@@ -140,7 +140,8 @@ impl<'a> Messages<'a> {
             Entry::Occupied(slot) if slot.get().message == message => return Ok(()),
             Entry::Occupied(slot) => {
                 let (other, source) = (calls.value(slot.get().message), slot.get().source);
-                let (what, label) = ("has two messages at one offset", format!("{other} was there"));
+                let (what, label) =
+                    ("has two messages at one offset", format!("{other} was there"));
                 return Err(breach(calls.history, what, &[source, act.place], label, |words| {
                     format!(
                         "{} and {} were told that offset {offset} of {} holds {other} and {}",

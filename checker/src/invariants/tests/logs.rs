@@ -75,6 +75,67 @@ fn each_kind_of_fault_is_found() {
     assert!(sentence.contains("whose send had failed"), "{sentence}");
 }
 
+/// The verdict's sentence for lines of EDN: process, function, value, outcome, result, more fields.
+fn sentence(operations: &[(u64, &str, &str, &str, &str, &str)]) -> String {
+    let mut edn = String::new();
+    for (process, f, asked, outcome, seen, more) in operations {
+        for (kind, value) in [("invoke", asked), (outcome, seen)] {
+            edn +=
+                &format!("{{:type :{kind}, :process {process}, :f :{f}, :value {value} {more}}}\n");
+        }
+    }
+    let history = read(edn.as_bytes(), &ReadOptions::default()).unwrap().history;
+    let judgement = judge(&history, Traces::Missing);
+    format!("{}: {}", judgement.verdict, judgement.decisive().unwrap().message)
+}
+
+#[test]
+fn unpolled_messages_are_counted_until_a_final_read_misses_them() {
+    let poll = |seen| (1, "poll", "[[:poll]]", "ok", seen, "");
+    let all = [
+        (0, "send", "[[:send 4 31]]", "ok", "[[:send 4 [0 31]]]", ""),
+        (0, "send", "[[:send 4 32]]", "ok", "[[:send 4 [1 32]]]", ""),
+        poll("[[:poll {4 [[0 31]]}]]"),
+        (0, "crash", "nil", "info", "nil", ""),
+        (1, "debug-topic-partitions", "[4]", "ok", "{:node \"n1\"}", ""),
+        (1, "assign", "[4]", "ok", "[4]", ":seek-to-beginning? true"),
+        poll("[[:poll {4 [[0 31]]}]]"),
+        poll("[[:poll {}]]"),
+    ];
+    insta::assert_snapshot!(sentence(&all[..5]), @"valid: the log showed each polled message once, in the order of its offsets; 1 acknowledged message was never polled");
+    insta::assert_snapshot!(sentence(&all[..7]), @"unknown: the log could not be judged: nobody polled 1 acknowledged message, and the read from the beginning on line 11 did not reach 32 in 4; to tell lost from late, poll until a poll returns nothing");
+    assert_eq!(sentence(&all), "invalid: the log lost a message");
+}
+
+#[test]
+fn an_aborted_poll_excuses_only_the_messages_that_it_showed() {
+    let with_aborted = |f, aborted| {
+        sentence(&[
+            (0, "send", "[[:send 4 30]]", "ok", "[[:send 4 [0 30]]]", ""),
+            (0, "send", "[[:send 4 31]]", "ok", "[[:send 4 [1 31]]]", ""),
+            (0, "send", "[[:send 4 32]]", "ok", "[[:send 4 [2 32]]]", ""),
+            (1, "assign", "[4]", "ok", "[4]", ""),
+            (1, "poll", "[[:poll]]", "ok", "[[:poll {4 [[0 30]]}]]", ""),
+            (1, f, "[[:poll]]", "fail", aborted, ""),
+            (1, "poll", "[[:poll]]", "ok", "[[:poll {4 [[2 32]]}]]", ""),
+        ])
+    };
+    for f in ["txn", "poll"] {
+        assert!(with_aborted(f, "[[:poll {4 [[1 31]]}]]").ends_with("the order of its offsets"));
+        assert_eq!(with_aborted(f, "[[:poll {}]]"), "invalid: the log passed over a message");
+    }
+    assert!(with_aborted("txn", "[[:poll]]").ends_with("1 acknowledged message was never polled"));
+    // Outside of a transaction, a failed poll did not happen.
+    assert_eq!(with_aborted("poll", "[[:poll]]"), "invalid: the log passed over a message");
+}
+
+#[test]
+fn a_value_that_is_sent_twice_may_have_two_offsets() {
+    let again = [(0, "send", r#"[["send",0,10]]"#, "ok", r#"[["send",0,[1,10]]]"#)];
+    let both = polls(1, &[r#"[["poll",{"0":[[0,10],[1,10]]}]]"#]);
+    assert_eq!(judged(&[&SENT[..1], &again, &both].concat()).0, Verdict::Valid);
+}
+
 /// Two clients that got their keys from the store, and none that read the message between.
 #[test]
 fn a_message_that_nobody_reads_between_others_is_lost() {

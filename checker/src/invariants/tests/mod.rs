@@ -3,10 +3,12 @@
 mod banks;
 mod brute;
 mod counters;
+mod final_reads;
 mod forks;
 mod ids;
 mod ledgers;
 mod locks;
+mod log_oracle;
 mod logs;
 mod owners;
 mod permits;
@@ -16,6 +18,7 @@ mod records;
 mod sets;
 
 use crate::history::History;
+use crate::history::formats::{ReadOptions, read};
 use crate::history::operation::Outcome;
 use crate::history::testing::{Written, of_written};
 use crate::judge::{Judgement, Judging, Traces, judge_with};
@@ -102,7 +105,7 @@ fn verdict(history: &History, model: ModelChoice) -> Verdict {
 
 fn stands_alone(witness: &Witness, model: ModelChoice) {
     let lines = witness.history_lines();
-    let alone = History::read(&lines[..]).unwrap();
+    let alone = read(&lines[..], &ReadOptions::default()).unwrap().history;
     let results = check_model(&alone, model, &Options::default());
     let is_invalid = |result: &ModelResult| result.answer.verdict() == Verdict::Invalid;
     assert!(

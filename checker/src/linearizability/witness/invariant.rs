@@ -3,7 +3,8 @@
 use super::model::{number_processes, numbered, of_general, subject, sum_of};
 use super::{Heart, Witness, WitnessOperation, show};
 use crate::history::History;
-use crate::invariants::{self, Breach, Exhibit};
+use crate::history::operation::Operation;
+use crate::invariants::{self, Breach, Exhibit, SEEK_TO_BEGINNING, has_flag};
 use crate::linearizability::general::ModelResult;
 use crate::model::ModelChoice;
 use crate::seconds::digits_of;
@@ -44,6 +45,8 @@ impl Witness {
         let digits = digits_of(&times_ns);
         show(history, &mut operations, digits);
         let key = result.key.and_then(|key| history.keys.get(key.index()));
+        let exhibits = breach.exhibits.iter().map(|exhibit| &history.operations[exhibit.place]);
+        let seeks = exhibits.filter(|it| has_flag(history, it, SEEK_TO_BEGINNING));
         let (place, words) = breach.heart;
         Witness {
             key: key.map(str::to_owned),
@@ -56,6 +59,7 @@ impl Witness {
             clock_error_ns: history.clock_error_ns(),
             spellings: Vec::new(),
             numbered: numbered(history, choice),
+            seeks: seeks.map(Operation::invoke_line).collect(),
             operations,
         }
     }

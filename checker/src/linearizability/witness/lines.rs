@@ -25,6 +25,8 @@ struct Line<'a> {
     node: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<Error<'a>>,
+    #[serde(rename = "seek-to-beginning?", skip_serializing_if = "std::ops::Not::not")]
+    seeks: bool,
     line: u64,
 }
 
@@ -147,6 +149,7 @@ impl Witness {
                 value,
                 node: operation.node.as_deref(),
                 error,
+                seeks: self.seeks.contains(&operation.invoke_line),
                 line,
             },
         );

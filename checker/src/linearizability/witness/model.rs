@@ -62,6 +62,7 @@ impl Witness {
             digits: words.digits,
             clock_error_ns: history.clock_error_ns(),
             spellings: Vec::new(),
+            seeks: Vec::new(),
             numbered: if is_plain { Vec::new() } else { numbered(history, choice) },
         })
     }

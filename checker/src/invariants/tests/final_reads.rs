@@ -1,0 +1,82 @@
+//! Counters and sets with several reads, some of them marked as final, against brute force.
+
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::brute::{Op, has_order};
+use super::verdict;
+use crate::history::History;
+use crate::history::formats::{ReadOptions, read};
+use crate::history::testing::rounds;
+use crate::model::ModelChoice;
+use crate::verdict::Verdict;
+
+/// The history of these operations, each with more fields for its completion.
+fn history(ops: &[(Op, &str)]) -> History {
+    let mut lines: Vec<(u64, String)> = Vec::new();
+    for (Op { process, f, argument, began, ended, seen }, more) in ops {
+        let line = |time: u64, kind: &str, value: &str, more: &str| {
+            let fields = format!(r#""time":{time},"type":"{kind}","process":{process},"f":"{f}""#);
+            (time, format!("{{{fields},\"value\":{value}{more}}}\n"))
+        };
+        lines.push(line(*began, "invoke", argument, ""));
+        lines.extend(ended.map(|ended| line(ended, "ok", seen, more)));
+    }
+    lines.sort();
+    let text: String = lines.into_iter().map(|(_, line)| line).collect();
+    read(text.as_bytes(), &ReadOptions::default()).unwrap().history
+}
+
+/// Adds 1, 2 and 4. The state is the bits that were added; `show` says how a read spells them.
+fn compare(model: ModelChoice, add: &'static str, show: fn(u8) -> String) {
+    const MARKS: [(&str, bool); 4] = [
+        ("", false),
+        (r#","final?":false"#, false),
+        (r#","final?":true"#, true),
+        (r#","Final":true"#, true),
+    ];
+    let mut chance = ChaCha8Rng::seed_from_u64(51);
+    let step = |bits: &u8, op: &Op| match op.f {
+        "read" => (op.seen == show(*bits)).then_some(*bits),
+        _ => Some(bits | op.argument.parse::<u8>().ok()?),
+    };
+    let mut count = [0; 2];
+    for _ in 0..rounds(1_500) {
+        let mut addition = |process: u64| {
+            let ended = chance.random_ratio(1, 2).then(|| chance.random_range(1..25));
+            let argument = (1 << process).to_string();
+            Op { seen: argument.clone(), argument, ..Op::new(process, add, 0, ended) }
+        };
+        let additions: Vec<Op> = (0..3).map(&mut addition).collect();
+        let mut ops: Vec<(Op, &str)> = additions.iter().map(|op| (op.clone(), "")).collect();
+        let mut holds = true;
+        for process in 3..6 {
+            let bits = if chance.random_ratio(1, 2) { 7 } else { chance.random_range(0..8) };
+            // All overlap, so none must hold what another one has shown.
+            let read = Op { seen: show(bits), ..Op::new(process, "read", 12, Some(30 + process)) };
+            let (mark, is_final) = MARKS[chance.random_range(0..4)];
+            if is_final || process == 5 {
+                holds &=
+                    has_order(&[&additions[..], std::slice::from_ref(&read)].concat(), &0, &step);
+            }
+            ops.push((read, mark));
+        }
+        let expected = if holds { Verdict::Valid } else { Verdict::Invalid };
+        assert_eq!(verdict(&history(&ops), model), expected, "{ops:#?}");
+        count[usize::from(holds)] += 1;
+    }
+    assert!(count.iter().all(|&count| count > rounds(150)), "{count:?}");
+}
+
+#[test]
+fn every_final_read_of_a_counter_is_a_sum_of_the_additions() {
+    compare(ModelChoice::TolerantCounter, "add", |bits| bits.to_string());
+}
+
+#[test]
+fn every_final_read_of_a_set_is_complete() {
+    let show =
+        |bits: u8| format!("{:?}", Vec::from_iter([1, 2, 4].iter().filter(|it| bits & *it > 0)));
+    compare(ModelChoice::TolerantSet, "add", show);
+    compare(ModelChoice::SetFull, "broadcast", show);
+}

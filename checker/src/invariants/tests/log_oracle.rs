@@ -1,0 +1,274 @@
+//! Random logs, healthy and damaged, against an oracle that tries every position of every consumer
+//! and every commit order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use serde_json::{Value, json};
+
+use super::verdict;
+use crate::history::History;
+use crate::history::formats::{ReadOptions, read};
+use crate::history::testing::rounds;
+use crate::model::ModelChoice;
+use crate::verdict::Verdict;
+
+/// An offset and a message. Operations run one after the other, on one key, and a message is the
+/// index of its send.
+type Record = (u64, usize);
+
+#[derive(Debug, Clone)]
+enum Op {
+    Send {
+        offset: u64,
+        outcome: &'static str,
+    },
+    Assign {
+        from_beginning: bool,
+    },
+    Poll(Vec<Record>),
+    /// With its result, if that is recorded.
+    AbortedPoll(Option<Vec<Record>>),
+}
+
+/// What a correct log and two clients do.
+fn healthy(chance: &mut ChaCha8Rng) -> Vec<(usize, Op)> {
+    let (mut ops, mut log) = (Vec::new(), Vec::<Record>::new());
+    let (mut positions, mut consumed) = ([None; 2], 0);
+    let length = chance.random_range(6..20);
+    for index in 0..length {
+        let client = chance.random_range(0..2);
+        let sends = chance.random_ratio(if index < length / 2 { 6 } else { 1 }, 10);
+        let op = match positions[client] {
+            _ if sends => {
+                let offset = log.last().map_or(0, |last| last.0 + 1) + chance.random_range(0..2);
+                let outcome = if chance.random_ratio(1, 8) { "fail" } else { "ok" };
+                log.extend((outcome == "ok").then_some((offset, index)));
+                Op::Send { offset, outcome }
+            }
+            Some(position) if chance.random_ratio(5, 6) => {
+                let end = log.len().min(position + chance.random_range(1..4));
+                let (records, kind) = (log[position..end].to_vec(), chance.random_range(0..8));
+                if kind > 1 || chance.random_ratio(1, 2) {
+                    positions[client] = Some(end);
+                    consumed = consumed.max(end);
+                }
+                match kind {
+                    0 => Op::AbortedPoll(None),
+                    1 => Op::AbortedPoll(Some(records)),
+                    _ => Op::Poll(records),
+                }
+            }
+            _ => {
+                let from_beginning = chance.random_ratio(1, 2);
+                positions[client] = Some(if from_beginning { 0 } else { consumed });
+                Op::Assign { from_beginning }
+            }
+        };
+        ops.push((client, op));
+    }
+    ops
+}
+
+fn damage(ops: &mut [(usize, Op)], chance: &mut ChaCha8Rng) {
+    let index = chance.random_range(0..ops.len());
+    let is_lost_everywhere = chance.random_ratio(2, 3);
+    match &mut ops[index].1 {
+        Op::Send { .. } if is_lost_everywhere => {
+            for (_, op) in ops {
+                if let Op::Poll(records) | Op::AbortedPoll(Some(records)) = op {
+                    records.retain(|record| record.1 != index);
+                }
+            }
+        }
+        Op::Send { offset, .. } if chance.random_ratio(2, 3) => *offset = chance.random_range(0..9),
+        Op::Send { outcome, .. } => *outcome = "fail",
+        Op::Assign { from_beginning } => *from_beginning = true,
+        Op::Poll(records) if !records.is_empty() => match chance.random_range(0..3) {
+            0 => records.push(records[0]),
+            _ => drop(records.remove(chance.random_range(0..records.len()))),
+        },
+        Op::Poll(_) => {}
+        op @ Op::AbortedPoll(_) => *op = Op::AbortedPoll(Some(Vec::new())),
+    }
+}
+
+fn history(lines: &[Value]) -> History {
+    let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
+    read(text.as_bytes(), &ReadOptions::default()).unwrap().history
+}
+
+fn lines(ops: &[(usize, Op)]) -> Vec<Value> {
+    let mut lines = Vec::new();
+    for (index, (client, op)) in ops.iter().enumerate() {
+        let poll = json!([["poll"]]);
+        let (f, asked, outcome, seen) = match op {
+            Op::Send { offset, outcome } => {
+                let seen = json!([["send", "k", [offset, index]]]);
+                ("send", json!([["send", "k", index]]), *outcome, seen)
+            }
+            Op::Assign { .. } => ("assign", json!(["k"]), "ok", json!(["k"])),
+            Op::Poll(records) => ("poll", poll, "ok", json!([["poll", {"k": records}]])),
+            Op::AbortedPoll(None) => ("txn", poll.clone(), "fail", poll),
+            Op::AbortedPoll(Some(records)) => {
+                ("txn", poll, "fail", json!([["poll", {"k": records}]]))
+            }
+        };
+        for (kind, value) in [("invoke", asked), (outcome, seen)] {
+            let time = lines.len();
+            let mut line =
+                json!({"time": time, "type": kind, "process": client, "f": f, "value": value});
+            if matches!(op, Op::Assign { from_beginning: true }) {
+                line["seek_to_beginning"] = json!(true);
+            }
+            lines.push(line);
+        }
+    }
+    lines
+}
+
+/// The one log that sends and polls agree on, in which each producer's messages are in order.
+fn agreed_log(ops: &[(usize, Op)]) -> Option<Vec<Record>> {
+    let (mut log, mut last) = (BTreeMap::new(), [None; 2]);
+    for (index, (client, op)) in ops.iter().enumerate() {
+        if let Op::Send { offset, outcome: "ok" } = *op {
+            let is_in_order = last[*client].replace(offset) < Some(offset);
+            (is_in_order && log.insert(offset, index).is_none()).then_some(())?;
+        }
+    }
+    Some(log.into_iter().collect())
+}
+
+/// Whether some positions of this consumer explain all its polls.
+fn has_positions(ops: &[(usize, Op)], consumer: usize, log: &[Record]) -> bool {
+    let mut positions = BTreeSet::new();
+    for (index, (_, op)) in ops.iter().enumerate().filter(|(_, op)| op.0 == consumer) {
+        match op {
+            Op::Send { .. } => {}
+            Op::Assign { from_beginning: true } => positions = BTreeSet::from([0]),
+            Op::Assign { from_beginning: false } => positions = (0..=log.len()).collect(),
+            Op::Poll(records) => {
+                let fitting = positions.iter().filter(|&&at| log[at..].starts_with(records));
+                positions = fitting.map(|at| at + records.len()).collect();
+                if positions.is_empty() {
+                    return false;
+                }
+            }
+            Op::AbortedPoll(records) => {
+                for (at, record) in log.iter().enumerate() {
+                    let is_read =
+                        records.as_ref().map_or(record.1 < index, |it| it.contains(record));
+                    if is_read && positions.contains(&at) {
+                        positions.insert(at + 1);
+                    }
+                }
+            }
+        }
+    }
+    true
+}
+
+/// What it means that nobody polled this record.
+fn of_unpolled(ops: &[(usize, Op)], (offset, sent): Record) -> Verdict {
+    let polled = ops.iter().enumerate().flat_map(|(index, (_, op))| match op {
+        Op::Poll(records) => records.iter().map(|record| (record.0, index)).collect(),
+        _ => Vec::new(),
+    });
+    let is_unknown = |op: &Op| matches!(op, Op::AbortedPoll(None));
+    if let Some((_, passed)) = polled.clone().filter(|it| it.0 > offset).min()
+        && polled.clone().any(|it| it.0 < offset)
+        && !(sent..passed).any(|index| is_unknown(&ops[index].1))
+    {
+        return Verdict::Invalid;
+    }
+    let last_send = ops.iter().rposition(|op| matches!(op.1, Op::Send { outcome: "ok", .. }));
+    let of_read = |assign: usize| {
+        let own = ops[assign + 1..].iter().filter(|op| op.0 == ops[assign].0).map(|op| &op.1);
+        let (mut has_polled, mut is_complete, mut is_finished) = (false, true, false);
+        for op in own.take_while(|op| !matches!(op, Op::Assign { .. })) {
+            match op {
+                Op::Poll(records) => {
+                    (has_polled, is_finished) = (true, is_complete && records.is_empty())
+                }
+                Op::AbortedPoll(None) => (has_polled, is_complete) = (true, false),
+                Op::AbortedPoll(Some(records)) => is_finished &= records.is_empty(),
+                _ => {}
+            }
+        }
+        match (Some(assign) > last_send, is_finished) {
+            (true, true) => Verdict::Invalid,
+            (true, false) if has_polled => Verdict::Unknown,
+            (false, true) => Verdict::Unknown,
+            _ => Verdict::Valid,
+        }
+    };
+    let is_seek = |index: &usize| matches!(ops[*index].1, Op::Assign { from_beginning: true });
+    Verdict::merge((sent..ops.len()).filter(is_seek).map(of_read))
+}
+
+fn oracle(ops: &[(usize, Op)]) -> Verdict {
+    let explains = |log: &Vec<Record>| (0..2).all(|consumer| has_positions(ops, consumer, log));
+    let Some(log) = agreed_log(ops).filter(explains) else { return Verdict::Invalid };
+    let is_polled = |record: &Record| {
+        ops.iter().any(|(_, op)| {
+            matches!(op, Op::Poll(records) | Op::AbortedPoll(Some(records)) if records.contains(record))
+        })
+    };
+    Verdict::merge(log.into_iter().filter(|it| !is_polled(it)).map(|it| of_unpolled(ops, it)))
+}
+
+#[test]
+fn agrees_with_the_oracle_and_accuses_no_healthy_log() {
+    let mut chance = ChaCha8Rng::seed_from_u64(49);
+    let mut count: BTreeMap<String, usize> = BTreeMap::new();
+    for round in 0..rounds(6_000) {
+        let mut ops = healthy(&mut chance);
+        if round % 4 == 0 {
+            assert_ne!(oracle(&ops), Verdict::Invalid, "{ops:?}");
+        } else {
+            damage(&mut ops, &mut chance);
+        }
+        let expected = oracle(&ops);
+        assert_eq!(verdict(&history(&lines(&ops)), ModelChoice::Log), expected, "{ops:?}");
+        *count.entry(expected.to_string()).or_default() += 1;
+    }
+    assert!(count.len() == 3 && count.values().all(|&count| count > rounds(100)), "{count:?}");
+}
+
+/// Whether the transactions that are left can commit so that each follows those that it read.
+fn has_commit_order(reads: &[Vec<usize>], committed: &[usize]) -> bool {
+    let mut left = (0..reads.len()).filter(|next| !committed.contains(next));
+    committed.len() == reads.len()
+        || left.any(|next| {
+            reads[next].iter().all(|writer| *writer == next || committed.contains(writer))
+                && has_commit_order(reads, &[committed, &[next]].concat())
+        })
+}
+
+#[test]
+fn transactions_are_valid_exactly_if_they_have_a_commit_order() {
+    let mut chance = ChaCha8Rng::seed_from_u64(50);
+    let mut count = [0; 2];
+    for _ in 0..rounds(2_000) {
+        let size = chance.random_range(2..7);
+        let mut read_by_one = |_| (0..size).filter(|_| chance.random_ratio(1, 4)).collect();
+        let reads: Vec<Vec<usize>> = (0..size).map(&mut read_by_one).collect();
+        // All are concurrent, and each sends 7 to a key of its own.
+        let line = |process: usize, time: u64, kind: &str, value: Value| json!({"time": time, "type": kind, "process": process, "f": "txn", "value": value});
+        let invoke = |own| line(own, 0, "invoke", json!([["send", own, 7], ["poll"]]));
+        let complete = |own: usize| {
+            let polled: BTreeMap<String, Value> =
+                reads[own].iter().map(|key| (key.to_string(), json!([[0, 7]]))).collect();
+            line(own, 1, "ok", json!([["send", own, [0, 7]], ["poll", polled]]))
+        };
+        let history =
+            history(&(0..size).map(invoke).chain((0..size).map(complete)).collect::<Vec<_>>());
+        assert_eq!(ModelChoice::guessed(&history), ModelChoice::Log);
+        let holds = has_commit_order(&reads, &[]);
+        let expected = if holds { Verdict::Valid } else { Verdict::Invalid };
+        assert_eq!(verdict(&history, ModelChoice::Log), expected, "{reads:?}");
+        count[usize::from(holds)] += 1;
+    }
+    assert!(count.iter().all(|&count| count > rounds(400)), "{count:?}");
+}
