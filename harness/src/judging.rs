@@ -12,6 +12,7 @@ use squall_checker::judge::{Judgement, Judging, Traces, judge_interpretations, j
 use squall_checker::trace::NodeTraces;
 use squall_checker::verdict::Verdict;
 
+use crate::codec;
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::judging::JudgeArgs;
 use crate::plan::Plan;
@@ -137,7 +138,7 @@ pub(crate) fn read_traces(folder: &RunFolder, history: &History) -> NodeTraces {
 /// no reason to lose a run.
 pub(crate) fn store_replay(folder: &RunFolder, history: &History) {
     let Some(plan) =
-        std::fs::read_to_string(folder.plan()).ok().and_then(|text| Plan::from_json(&text).ok())
+        codec::read_file(folder.plan()).ok().and_then(|text| Plan::from_json(&text).ok())
     else {
         return;
     };

@@ -49,7 +49,8 @@ pub(super) fn findings(
 }
 
 fn unseen(history: &History, examination: &Examination, rule: &Rule) -> RuleFinding {
-    let message = format!("{}, so nothing is proved{}", rule.unseen, unpolled(history, examination));
+    let message =
+        format!("{}, so nothing is proved{}", rule.unseen, unpolled(history, examination));
     vacuous(examination.model.name(), &message, RECORD_READS)
 }
 

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::codec;
 use crate::judging;
 use crate::plan::Plan;
 use crate::results::{LATEST, RunFolder};
@@ -46,7 +47,7 @@ impl Deadline {
     /// How long the run may take, as far as is known now.
     pub(super) fn limit(&mut self) -> Duration {
         self.planned = self.planned.or_else(|| {
-            let plan = Plan::from_json(&fs::read_to_string(self.folder()?.plan()).ok()?).ok()?;
+            let plan = Plan::from_json(&codec::read_file(self.folder()?.plan()).ok()?).ok()?;
             Some(Duration::from_millis(plan.timing.longest_ms()).saturating_add(SLACK))
         });
         self.planned.map_or(self.unplanned, |planned| planned.saturating_add(self.holds))

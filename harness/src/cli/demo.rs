@@ -64,9 +64,9 @@ pub(super) fn demo(args: &DemoArgs) -> Result<u8> {
     };
     // The checks name files beside them.
     std::env::set_current_dir(&folder).with_context(|| format!("enter {}", folder.display()))?;
-    let text = std::fs::read_to_string(GATE).map_err(|error| {
+    let text = Gate::text(Path::new(GATE)).map_err(|error| {
         usage(
-            format!("{}: cannot read `{GATE}`: {error}", folder.display()),
+            format!("{}: `{GATE}`: {error}", folder.display()),
             "a demo is a folder with such a file; docs/demos.md describes it",
         )
     })?;

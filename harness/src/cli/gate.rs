@@ -42,8 +42,7 @@ pub(super) struct GateArgs {
 /// Plays the checks: 1 if one failed, 2 if one says nothing, else 0.
 pub(super) fn gate(args: &GateArgs) -> Result<u8> {
     let named = args.file.display();
-    let text = std::fs::read_to_string(&args.file)
-        .map_err(|error| usage(format!("cannot read `{named}`: {error}"), ""))?;
+    let text = Gate::text(&args.file).map_err(|error| usage(format!("{named}: {error}"), ""))?;
     let mut gate = Gate::from_toml(&text)
         .map_err(|error| usage(format!("{named}: {error}"), "see docs/release.md"))?;
     // A plan says itself what it tests, and another build which bugs it has.

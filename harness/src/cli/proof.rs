@@ -6,7 +6,7 @@
 //! found; see `checker/src/linearizability/replay.rs`.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, BufWriter, Read, Write};
+use std::io::{BufReader, BufWriter, Read, Write};
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -393,14 +393,18 @@ fn wrong(path: &Path, line: u64, what: &str) -> anyhow::Error {
     )
 }
 
+/// Longest line of a proof: the order of some 25 million operations on one key.
+const LINE_BYTES_MAX: u64 = 256 << 20;
+
 fn read(path: &Path) -> Result<(Header, Vec<(u64, String)>)> {
     let file = File::open(path)
         .map_err(|error| usage(format!("cannot read `{}`: {error}", path.display()), ""))?;
-    let mut lines = (1..).zip(BufReader::with_capacity(READ_BYTES, file).lines());
+    let (mut source, mut number) = (BufReader::with_capacity(READ_BYTES, file), 0);
     let mut next = || -> Result<Option<(u64, String)>> {
-        let Some((number, line)) = lines.next() else { return Ok(None) };
+        number += 1;
+        let line = codec::read_line(&mut source, LINE_BYTES_MAX);
         let line = line.map_err(|error| wrong(path, number, &error.to_string()))?;
-        Ok(Some((number, line)))
+        Ok(line.map(|line| (number, line)))
     };
     let (_, first) = next()?.ok_or_else(|| wrong(path, 1, "the file is empty"))?;
     let header: Header = codec::from_json(&first)
@@ -414,6 +418,10 @@ fn read(path: &Path) -> Result<(Header, Vec<(u64, String)>)> {
     }
     let mut proofs = Vec::new();
     while let Some((number, line)) = next()? {
+        if proofs.len() == header.n_objects {
+            let what = format!("the header announces {} objects, but more follow", proofs.len());
+            return Err(wrong(path, number, &what));
+        }
         proofs.push((number, line));
     }
     if proofs.len() != header.n_objects {

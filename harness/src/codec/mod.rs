@@ -5,6 +5,7 @@
 //! Not taken: an erased reader, which compiles thirty functions for each type. What is read while
 //! clients wait, such as answers of a store, goes straight to `serde_json`.
 
+mod bounded;
 mod ordered;
 mod place;
 mod print;
@@ -19,6 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+pub(crate) use self::bounded::{read_file, read_line};
 pub(crate) use self::print::{json, pretty, value};
 pub(crate) use self::written::{SCHEMA, Written};
 

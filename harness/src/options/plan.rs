@@ -20,7 +20,7 @@ use squall_workloads::{self as workloads, Retry};
 
 pub(crate) use self::cluster_file::is_cluster_file;
 use self::cluster_file::read_cluster_file;
-use self::file::read_text;
+pub(crate) use self::file::read_text;
 use self::recognize::Kind;
 use self::topology::TopologyArgs;
 use self::values::{Percents, Times, parse_network, parse_offset, parse_percents, parse_times_ms};
@@ -364,6 +364,10 @@ pub(crate) fn parse(words: &[String]) -> Result<Typed> {
     })
 }
 
+/// Most fields and list items of a plan, counted by their punctuation. Parsed, each takes hundreds
+/// of bytes.
+const PLAN_ITEMS_MAX: usize = 5_000_000;
+
 /// Reads a plan from a file, or from standard input if the path is `-`.
 ///
 /// # Errors
@@ -371,6 +375,12 @@ pub(crate) fn parse(words: &[String]) -> Result<Typed> {
 pub(crate) fn read(path: &Path) -> Result<Plan> {
     let refuse = |what: &str, hint: &str| usage(format!("{}: {what}", path.display()), hint);
     let text = read_text(path, PLAN_BYTES_MAX).map_err(|error| refuse(&error, ""))?;
+    if text.bytes().filter(|byte| b",:=[{".contains(byte)).count() > PLAN_ITEMS_MAX {
+        return Err(refuse(
+            &format!("the file has more than {PLAN_ITEMS_MAX} fields and items"),
+            "",
+        ));
+    }
     // A plan in JSON begins with a brace, one in TOML cannot.
     let plan = if text.trim_start().starts_with('{') {
         Plan::from_json(&text)

@@ -199,7 +199,7 @@ fn inside(path: &Path) -> Option<(String, PathBuf)> {
 
 /// The folder of a run that was unpacked from the same file, if all of it is still there.
 fn unpacked_before(folder: &Path, list: &str) -> Option<RunFolder> {
-    let there = fs::read_to_string(folder.join(LIST)).ok()?;
+    let there = codec::read_file(folder.join(LIST)).ok()?;
     let files: List = codec::from_json(list).ok()?;
     let is_whole = |entry: &super::Entry| {
         fs::metadata(folder.join(&entry.name)).is_ok_and(|data| data.len() == entry.bytes)

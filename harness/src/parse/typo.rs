@@ -36,6 +36,11 @@ pub(crate) fn suggested_within<'a>(
     error: &str,
     others: impl IntoIterator<Item = &'a str>,
 ) -> String {
+    // These name a word that is spelled right.
+    if ["missing field `", "duplicate field `", "duplicate key"].iter().any(|it| error.contains(it))
+    {
+        return error.to_owned();
+    }
     let quoted = quoted(error);
     let Some(wrong) = quoted.first() else { return error.to_owned() };
     let is_meant =
@@ -83,7 +88,9 @@ pub(crate) fn placed<'a>(
     let line = before.matches('\n').count() + 1;
     let column = before.chars().rev().take_while(|char| *char != '\n').count() + 1;
     let about = error.strip_suffix(what).unwrap_or_default();
-    format!("line {line}, column {column}: {about}{}", suggested(what, others))
+    // Outside of `run`, the first quoted word is the name of the check, which is never a typo.
+    let what = if about.is_empty() { what.to_owned() } else { suggested(what, others) };
+    format!("line {line}, column {column}: {about}{what}")
 }
 
 /// The words between `backticks` or 'quotes'.
@@ -128,11 +135,21 @@ mod tests {
     }
 
     #[test]
+    fn the_name_of_a_check_is_not_corrected() {
+        let error = "check `one`: `runs` is 0";
+        assert_eq!(
+            placed("name = 'one'", "one", error, ["none"]),
+            format!("line 1, column 9: {error}")
+        );
+    }
+
+    #[test]
     fn what_is_like_nothing_known_gets_no_guess() {
         assert_eq!(
             suggested("unknown system `postgres`; choose", ["raft"]),
             "unknown system `postgres`; choose"
         );
+        assert_eq!(suggested("missing field `name`", ["rate"]), "missing field `name`");
         assert_eq!(suggested("no word", []), "no word");
         assert_eq!(
             suggested("unknown system `rafd`; choose", ["quorum", "raft"]),

@@ -8,6 +8,10 @@ impl Plan {
     /// Draws every order that was left out, each from its injection's number alone, so that another
     /// injection moves nothing.
     pub(super) fn draw_open_orders(&mut self) {
+        // The number of nodes sizes every order. Validation refuses such a plan afterwards.
+        if self.system.validate().is_err() {
+            return;
+        }
         let nodes = node_names(self.system.nodes());
         for injection in &mut self.schedule {
             let Some(order) = injection.fault.open_order() else { continue };
@@ -31,6 +35,16 @@ mod tests {
         let injection = |(id, fault): (usize, &Value)| json!({"id": id, "at_ms": 3_000, "for_ms": 500, "fault": fault});
         plan["schedule"] = faults.iter().enumerate().map(injection).collect();
         Plan::from_json(&plan.to_string()).expect("a plan")
+    }
+
+    #[test]
+    fn too_many_nodes_are_refused_before_they_are_listed() {
+        for system in ["raft", "quorum", "etcd"] {
+            let text =
+                format!("squall_plan = 1\nseed = 7\n[system.{system}]\nnodes = {}", u32::MAX);
+            let error = Plan::from_toml(&text).expect_err("too many nodes");
+            assert!(error.ends_with("a cluster has 1 to 100 nodes"), "{error}");
+        }
     }
 
     #[test]

@@ -50,7 +50,7 @@ pub(crate) fn write_short<T: Serialize>(path: &Path, name: &str, value: &T) -> i
 /// # Errors
 /// If it cannot be read, or a later release wrote it in another format.
 pub(crate) fn read<T: DeserializeOwned>(path: &Path, name: &str) -> io::Result<Option<T>> {
-    let text = match std::fs::read_to_string(path) {
+    let text = match codec::read_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         text => text?,
     };

@@ -80,7 +80,7 @@ pub fn inside(folder: &Path, orders: &Orders) -> Result<i32> {
     let provided = orders.provided.as_deref().map(codec::from_json::<Provided>).transpose();
     let provided = provided.context("read what the outside provides")?.unwrap_or_default();
     let folder = RunFolder::at(folder);
-    let text = std::fs::read_to_string(folder.plan()).context("read the plan")?;
+    let text = codec::read_file(folder.plan()).context("read the plan")?;
     let mut plan =
         Plan::from_json(&text).map_err(|error| anyhow!(error)).context("read the plan")?;
     plan.leave_out(&provided.left_out);

@@ -118,6 +118,20 @@ fn section(source: &mut impl Read, bytes_max: u64, bytes: &mut Vec<u8>) -> Resul
     Ok(())
 }
 
+/// The text of a value may have this many bytes, and [`VALUE_EXPANSION_MAX`] more for each byte of
+/// the table of values.
+const VALUE_BYTES_FREE: usize = 1 << 20;
+const VALUE_EXPANSION_MAX: usize = 16;
+
+/// How large a value is as text.
+#[derive(Clone, Copy)]
+struct Extent {
+    /// Of its pairs, which are followed by recursion.
+    depth: usize,
+    /// At least.
+    bytes: usize,
+}
+
 /// What is left of the tables.
 struct Fields<'a>(&'a [u8]);
 
@@ -201,44 +215,51 @@ impl<'a> Fields<'a> {
 
     fn values(&mut self) -> Result<ValueTable> {
         let mut values = ValueTable::default();
-        // How deep each value is nested: pairs are followed by recursion.
-        let mut depths: Vec<usize> = Vec::new();
+        let mut extents: Vec<Extent> = Vec::new();
+        // A pair may name one value twice, so a few bytes could spell a text of any length.
+        let bytes_max = VALUE_BYTES_FREE + self.0.len() * VALUE_EXPANSION_MAX;
         for _ in 0..self.number()? {
-            let (value, depth) = match self.array()? {
+            let (value, extent) = match self.array()? {
                 [TEXT] => {
                     let json = self.text()?;
                     serde_json::from_str::<IgnoredAny>(json)
                         .map_err(|_| wrong("a value is no JSON"))?;
-                    (values.intern(json).map_err(|_| wrong("a value is nested too deep"))?, 0)
+                    let value =
+                        values.intern(json).map_err(|_| wrong("a value is nested too deep"))?;
+                    (value, Extent { depth: 0, bytes: json.len() })
                 }
                 [PAIR] => {
                     let [(first, one), (second, other)] =
-                        [self.earlier_value(&depths)?, self.earlier_value(&depths)?];
-                    (values.pair_of(first, second), one.max(other) + 1)
+                        [self.earlier_value(&extents)?, self.earlier_value(&extents)?];
+                    let depth = one.depth.max(other.depth) + 1;
+                    let bytes = one.bytes + other.bytes + "[,]".len();
+                    (values.pair_of(first, second), Extent { depth, bytes })
                 }
                 _ => return Err(wrong("a value is of no known kind")),
             };
-            if depth > DEPTH_MAX {
+            if extent.bytes > bytes_max {
+                return Err(wrong("a value is far longer than the file"));
+            }
+            if extent.depth > DEPTH_MAX {
                 return Err(wrong("a value is nested too deep"));
             }
-            if value.place() != Some(depths.len()) {
+            if value.place() != Some(extents.len()) {
                 return Err(wrong(
                     "a value stands twice, or is not spelled as such files spell it",
                 ));
             }
-            depths.push(depth);
+            extents.push(extent);
         }
         Ok(values)
     }
 
-    /// A value that stands by itself or earlier in its table, and how deep it is nested.
-    fn earlier_value(&mut self, depths: &[usize]) -> Result<(ValueId, usize)> {
-        let value = known(ValueId::of_raw(self.number()? as i64), depths.len())
+    /// A value that stands by itself or earlier in its table.
+    fn earlier_value(&mut self, extents: &[Extent]) -> Result<(ValueId, Extent)> {
+        let value = known(ValueId::of_raw(self.number()? as i64), extents.len())
             .filter(|value| *value != ValueId::NONE);
         let value = value.ok_or_else(|| wrong("a pair of values names one that is not there"))?;
-        let depth =
-            value.place().map_or_else(|| usize::from(value.is_small_pair()), |place| depths[place]);
-        Ok((value, depth))
+        let inline = Extent { depth: usize::from(value.is_small_pair()), bytes: 1 };
+        Ok((value, value.place().map_or(inline, |place| extents[place])))
     }
 }
 
@@ -252,6 +273,7 @@ fn known(value: ValueId, count: usize) -> Option<ValueId> {
 
 /// How much there is of everything that an operation may name.
 struct Limits {
+    lines: u64,
     keys: usize,
     functions: usize,
     nodes: usize,
@@ -262,6 +284,7 @@ struct Limits {
 impl Limits {
     fn of(history: &History) -> Limits {
         Limits {
+            lines: history.lines,
             keys: history.keys.len(),
             functions: history.functions.len(),
             nodes: history.nodes.len(),
@@ -307,6 +330,9 @@ impl Limits {
         }
         if invoke_line == 0 || (complete_line == 0 && !never) {
             return Err(wrong("an operation stands on no line"));
+        }
+        if u64::from(invoke_line.max(complete_line)) > self.lines {
+            return Err(wrong("an operation is on a line that the history does not have"));
         }
         let names = || wrong("an operation names something that is not there");
         let value = |value| known(value, self.values).ok_or_else(names);

@@ -6,7 +6,10 @@ use rand_chacha::ChaCha8Rng;
 use super::chunking::{our_lines, told};
 use crate::history::History;
 use crate::history::binary::{self, write_binary};
-use crate::history::formats::{Format, ReadOptions, detect, read};
+use crate::history::formats::{Format, ReadOptions, detect, read, understand};
+use crate::history::testing::rounds;
+use crate::judge::{Judging, Traces, judge_interpretations};
+use crate::linearizability::Options;
 
 fn bytes_of(history: &History) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -117,11 +120,64 @@ fn hostile_bytes_with_right_checksums_are_an_error_or_a_history_that_can_be_judg
                 assert!(import.history.operations.len() <= bytes.len() / 60);
                 // Whatever it names is there: nothing of this panics.
                 told(Ok(import.history.clone()));
-                crate::judge::judge(&import.history, crate::judge::Traces::Missing);
+                crate::judge::judge(&import.history, Traces::Missing);
             }
         }
     }
     assert!(refused > 300 && judged > 100, "{refused} refused, {judged} judged");
+}
+
+/// Reads a damaged history and does with it what `squall check` does. Whether it was read.
+fn is_checked(bytes: &[u8]) -> bool {
+    let Ok(understood) = understand(bytes, &ReadOptions::default(), None) else { return false };
+    let judging = Judging { model: None, options: Options::default() };
+    let judgement = judge_interpretations(&understood.interpretations, Traces::Missing, &judging);
+    if let Some(witness) = judgement.witness {
+        assert!(!witness.text().is_empty() && !witness.history_lines().is_empty());
+    }
+    true
+}
+
+#[test]
+fn damaged_fields_of_operations_never_panic() {
+    let mut chance = ChaCha8Rng::seed_from_u64(14);
+    let mut count = [0; 2];
+    let has_operations = |history: &History| history.operations.len() > 1;
+    for history in histories(rounds(8_000)).filter(has_operations) {
+        let mut bytes = bytes_of(&history);
+        let rows = bytes.len() - 16 - 60 * history.operations.len();
+        for _ in 0..chance.random_range(1..3) {
+            // A field of 4 bytes, or half of one of 8: small, huge, or that of another operation.
+            let field = 4 * chance.random_range(0..15);
+            let [to, from] = [(); 2]
+                .map(|()| rows + 60 * chance.random_range(0..history.operations.len()) + field);
+            match chance.random_range(0..4) {
+                0 => bytes.copy_within(from..from + 4, to),
+                1 => bytes[to + 3] = chance.random(),
+                _ => bytes[to] = chance.random_range(0..12),
+            }
+        }
+        with_checksums(&mut bytes);
+        count[usize::from(is_checked(&bytes))] += 1;
+    }
+    assert!(count.iter().all(|&count| count > rounds(400)), "{count:?}");
+}
+
+#[test]
+fn pairs_of_pairs_cannot_spell_an_endless_value() {
+    let mut history = History::default();
+    let mut value = history.values.intern("\"a\"").unwrap();
+    for _ in 0..100 {
+        value = history.values.pair_of(value, value);
+    }
+    assert!(refused(&bytes_of(&history)).contains("a value is far longer than the file"));
+}
+
+#[test]
+fn an_operation_beyond_the_last_line_is_damage() {
+    let mut history = histories(50).find(|history| !history.operations.is_empty()).unwrap();
+    history.operations[0].invoke_line = 0x0306_0000;
+    assert!(refused(&bytes_of(&history)).contains("an operation is on a line that the history"));
 }
 
 #[test]

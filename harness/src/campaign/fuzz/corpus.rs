@@ -9,6 +9,7 @@ use squall_checker::sorting::{self, LightSort as _};
 
 use super::known::{Known, List};
 use super::record::{Record, Why};
+use crate::codec;
 use crate::exit::usage;
 use crate::options::plan::{cluster_file_of, is_cluster_file, of_run};
 use crate::plan::Plan;
@@ -161,7 +162,7 @@ fn names(folder: &Path) -> Result<BTreeSet<String>> {
 /// A plan that can still be read: one of a newer version is passed over.
 fn kept(folder: &Path, name: &str, systems: &[String]) -> Option<Kept> {
     let path = folder.join(name);
-    match fs::read_to_string(&path)
+    match codec::read_file(&path)
         .map_err(|error| error.to_string())
         .and_then(|it| Plan::from_json(&it))
     {

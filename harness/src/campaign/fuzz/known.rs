@@ -156,7 +156,7 @@ impl List {
 
     fn lines(&self) -> Result<Vec<Line>> {
         let path = self.path();
-        match fs::read_to_string(&path) {
+        match codec::read_file(&path) {
             Ok(text) => Ok(text.lines().map(Line::of).collect()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(error) => Err(error).with_context(|| format!("read {}", path.display())),

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::Written;
 use crate::image::looks_like_one;
-use crate::options::plan::{cluster_file_of, of_words, read};
+use crate::options::plan::{cluster_file_of, of_words, read, read_text};
 use crate::options::program;
 use crate::parse::typo;
 use crate::plan::schedule::profiles::PROFILES;
@@ -129,7 +129,21 @@ fn words() -> impl Iterator<Item = &'static str> {
     profiles.chain(SYSTEMS.iter().map(|system| system.name))
 }
 
+/// Largest gate file.
+const BYTES_MAX: u64 = 1 << 20;
+
+/// Most runs of one check.
+const RUNS_MAX: u32 = 1_000_000;
+
 impl Gate {
+    /// The text of a gate file.
+    ///
+    /// # Errors
+    /// One sentence, if it cannot be read, is too large, or is not UTF-8.
+    pub(crate) fn text(path: &Path) -> Result<String, String> {
+        read_text(path, BYTES_MAX)
+    }
+
     /// Reads a file whose checks are not played.
     ///
     /// # Errors
@@ -243,6 +257,9 @@ impl Check {
     fn validate(&self) -> Result<(), String> {
         if self.runs == Some(0) {
             return Err("`runs` is 0".into());
+        }
+        if let Some(runs) = self.runs.filter(|runs| *runs > RUNS_MAX) {
+            return Err(format!("`runs` is {runs}: at most {RUNS_MAX}"));
         }
         if self.rate.is_some_and(|rate| !(rate > 0.0 && rate <= 1.0)) {
             return Err(

@@ -84,8 +84,10 @@ impl Checked {
 pub(crate) fn play(gate: &Gate, seed: u64, out: &Path) -> Result<(Vec<Checked>, bool)> {
     let mut pool = Pool::new()?;
     let began = Instant::now();
-    let budget =
-        gate.budget_minutes.map(|minutes| Duration::from_secs_f64(minutes.max(0.0) * 60.0));
+    // A budget too long for a `Duration` never ends.
+    let budget = gate
+        .budget_minutes
+        .and_then(|minutes| Duration::try_from_secs_f64(minutes.max(0.0) * 60.0).ok());
     let is_over = || budget.is_some_and(|budget| began.elapsed() >= budget);
     let mut all = Vec::new();
     for (place, check) in gate.checks.iter().enumerate() {

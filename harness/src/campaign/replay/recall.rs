@@ -9,6 +9,7 @@ use squall_checker::judge::{Traces, judge};
 use squall_checker::verdict::Verdict;
 
 use crate::campaign::replay::from_history::remember;
+use crate::codec;
 use crate::exit::usage;
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::plan::{read, with_cluster_file};
@@ -133,7 +134,7 @@ impl Recalled {
 
 /// Whether a file holds a plan and not a history, as those of a corpus do.
 fn is_plan(path: &Path) -> bool {
-    std::fs::read_to_string(path).is_ok_and(|text| Plan::from_json(&text).is_ok())
+    codec::read_file(path).is_ok_and(|text| Plan::from_json(&text).is_ok())
 }
 
 impl Broken {

@@ -85,14 +85,14 @@ pub(crate) struct Store {
 
 /// What a shrink left in its folder, and its smallest plan; `None` if it did not begin.
 pub(crate) fn read(root: &Path) -> Option<(State, Plan)> {
-    let state = codec::from_json(&fs::read_to_string(root.join(STATE)).ok()?).ok()?;
-    let plan = Plan::from_toml(&fs::read_to_string(root.join(PLAN)).ok()?).ok()?;
+    let state = codec::from_json(&codec::read_file(root.join(STATE)).ok()?).ok()?;
+    let plan = Plan::from_toml(&codec::read_file(root.join(PLAN)).ok()?).ok()?;
     Some((state, plan))
 }
 
 /// The group of failures that was looked for in this folder, if one was.
 pub(crate) fn wanted_in(root: &Path) -> Option<String> {
-    let state: State = codec::from_json(&fs::read_to_string(root.join(STATE)).ok()?).ok()?;
+    let state: State = codec::from_json(&codec::read_file(root.join(STATE)).ok()?).ok()?;
     Some(state.wanted)
 }
 
@@ -111,7 +111,7 @@ impl Store {
             ..State::default()
         };
         let mut store = Store { root: root.to_owned(), state: new };
-        let Ok(text) = fs::read_to_string(root.join(STATE)) else { return Ok((store, None)) };
+        let Ok(text) = codec::read_file(root.join(STATE)) else { return Ok((store, None)) };
         let there: State = codec::from_json(&text)
             .map_err(|error| usage(format!("{}: {error}", root.join(STATE).display()), ""))?;
         if (there.run.as_str(), there.wanted.as_str()) != (run, wanted) {
@@ -120,7 +120,7 @@ impl Store {
                 "choose another folder with `--to DIR`",
             ));
         }
-        let plan = fs::read_to_string(store.plan()).ok();
+        let plan = codec::read_file(store.plan()).ok();
         let plan = plan.map(|text| Plan::from_toml(&text)).transpose();
         let plan = plan.map_err(|error| anyhow!("{}: {error}", store.plan().display()))?;
         store.state = there;
@@ -162,7 +162,7 @@ impl Store {
             return Ok(None);
         }
         let before = self.root.join(format!("steps/{:03}.toml", self.state.steps.len()));
-        let text = fs::read_to_string(&before).with_context(|| before.display().to_string())?;
+        let text = codec::read_file(&before).with_context(|| before.display().to_string())?;
         write_whole(&self.plan(), &text)?;
         self.write()?;
         Plan::from_toml(&text).map(Some).map_err(|error| anyhow!("{}: {error}", before.display()))

@@ -9,7 +9,7 @@ use std::path::Path;
 ///
 /// # Errors
 /// One sentence that says what the file is instead, and how to mend it.
-pub(super) fn read_text(path: &Path, bytes_max: u64) -> Result<String, String> {
+pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String, String> {
     let cannot_read = |error| format!("cannot read the file: {error}");
     let mut bytes = Vec::new();
     let read = if path == Path::new("-") {

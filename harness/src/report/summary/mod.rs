@@ -109,7 +109,7 @@ impl<'a> Summary<'a> {
     /// Of a judged history.
     pub(super) fn of(report: &'a Report, of: &Material<'_>, timeline: &Timeline) -> Summary<'a> {
         let history = of.history;
-        let plan = of.folder.and_then(|folder| std::fs::read_to_string(folder.plan()).ok());
+        let plan = of.folder.and_then(|folder| codec::read_file(folder.plan()).ok());
         let plan = plan.and_then(|text| Plan::from_json(&text).ok());
         let judgement = &report.judgement;
         let witnesses = witnesses(history, judgement);

@@ -30,6 +30,7 @@ use super::lifeline::{Stop, StopSwitch};
 use super::record::{Recorder, RunClock};
 use super::stall::StallMeter;
 use super::watch_for;
+use crate::codec;
 use crate::plan::Plan;
 use crate::results::RunFolder;
 use crate::systems::cluster_file::{Settings, Step};
@@ -48,7 +49,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// When the harness cannot do its work; what it recorded until then stays.
 pub(crate) fn inside(folder: &Path) -> Result<i32> {
     let folder = RunFolder::at(folder);
-    let text = std::fs::read_to_string(folder.plan()).context("read the plan")?;
+    let text = codec::read_file(folder.plan()).context("read the plan")?;
     let plan = Plan::from_json(&text).map_err(|error| anyhow!(error)).context("read the plan")?;
     crate::log::to_file(&folder.log())?;
     let _claim = Claim::of(&cluster_file(&plan.system)?.cluster.nodes, Holder::Worker)?;

@@ -68,11 +68,11 @@ pub(super) fn possible(
     }
 }
 
+/// Or a completion before its invocation: either way, the lines give no order.
 fn has_one_line_per_operation(history: &History) -> bool {
-    history
-        .operations
-        .iter()
-        .any(|operation| operation.complete_line() == Some(operation.invoke_line()))
+    history.operations.iter().any(|operation| {
+        operation.complete_line().is_some_and(|line| line <= operation.invoke_line())
+    })
 }
 
 /// Whether some operation of a process would end before it begins, or begin before the one before

@@ -20,6 +20,21 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
+#[test]
+#[ignore = "unpacks 80 MB four times"]
+fn gzip_that_expands_without_end_is_refused() {
+    let endless = |begin: &str, filler: &str| {
+        let filler = gzip(filler.repeat((1 << 20) / filler.len()).as_bytes());
+        [gzip(begin.as_bytes()), filler.repeat(4_000)].concat()
+    };
+    let blank = endless(LINES, &format!("{:63}\n", ""));
+    let empty_archives = gzip(&gzip(b"").repeat(50_000)).repeat(4_000);
+    for bytes in [gzip(&blank), blank, endless(EDN, "; a comment\n"), empty_archives] {
+        let error = read(&bytes[..], &ReadOptions::default()).map(drop).unwrap_err().to_string();
+        assert!(error.contains("unpacks to more than 200 times its size"), "{error}");
+    }
+}
+
 fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
     text.encode_utf16().flat_map(bytes).collect()
 }

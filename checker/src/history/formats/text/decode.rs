@@ -1,6 +1,8 @@
 //! Bytes as UTF-8: unpacked, out of UTF-16, without a byte order mark.
 
 use std::io::{self, BufReader, ErrorKind, Read};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use flate2::bufread::MultiGzDecoder;
 
@@ -17,18 +19,29 @@ const STEPS_MAX: usize = 4;
 /// Bytes taken at once of what is packed or encoded.
 const READ_BYTES: usize = 64 << 10;
 
+/// A gzip file may unpack to this many bytes, and [`EXPANSION_MAX`] more for each of its own.
+const UNPACKED_BYTES_FREE: u64 = 64 << 20;
+
+/// Histories shrink to between a tenth and a hundredth. Endless blank lines, comments or empty
+/// archives shrink further, and a small file of them would keep any reader busy for minutes.
+const EXPANSION_MAX: u64 = 200;
+
 /// The same text in UTF-8.
 pub(super) fn decoded<'a>(mut text: Text<'a>, findings: &Findings) -> io::Result<Text<'a>> {
+    // Of the outermost gzip stream, so that packing twice does not multiply the limit.
+    let mut packed_bytes: Option<Arc<AtomicU64>> = None;
     for _ in 0..STEPS_MAX {
         let head = &text.head;
         let source: Source<'a> = if head.starts_with(&MAGIC) {
             break;
         } else if head.starts_with(GZIP) {
+            let count = Arc::new(AtomicU64::new(0));
+            let packed_bytes = packed_bytes.get_or_insert_with(|| count.clone()).clone();
+            let packed = Counted { source: text.into_source(), count };
             Box::new(Unpacked {
-                source: MultiGzDecoder::new(BufReader::with_capacity(
-                    READ_BYTES,
-                    text.into_source(),
-                )),
+                source: MultiGzDecoder::new(BufReader::with_capacity(READ_BYTES, packed)),
+                packed_bytes,
+                unpacked_bytes: 0,
                 findings: findings.clone(),
                 ended: false,
             })
@@ -61,9 +74,25 @@ impl<S: Read> Read for ReturnsOnly<S> {
     }
 }
 
+/// A source that counts its bytes.
+struct Counted<S> {
+    source: S,
+    count: Arc<AtomicU64>,
+}
+
+impl<S: Read> Read for Counted<S> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let count = self.source.read(into)?;
+        self.count.fetch_add(count as u64, Ordering::Relaxed);
+        Ok(count)
+    }
+}
+
 /// A gzip file's content. One that is cut has an end all the same, and the user is told.
 struct Unpacked<S> {
     source: MultiGzDecoder<S>,
+    packed_bytes: Arc<AtomicU64>,
+    unpacked_bytes: u64,
     findings: Findings,
     ended: bool,
 }
@@ -84,7 +113,19 @@ impl<S: io::BufRead> Read for Unpacked<S> {
             {
                 Err(io::Error::new(error.kind(), format!("the gzip file is damaged: {error}")))
             }
-            other => other,
+            Ok(count) => {
+                self.unpacked_bytes += count as u64;
+                let packed_bytes = self.packed_bytes.load(Ordering::Relaxed);
+                if self.unpacked_bytes > UNPACKED_BYTES_FREE + EXPANSION_MAX * packed_bytes {
+                    return Err(io::Error::other(format!(
+                        "the gzip file unpacks to more than {EXPANSION_MAX} times its size, as \
+                         endless blank lines or comments do; if it is a history, type \
+                         `gzip -dc FILE | squall check -`"
+                    )));
+                }
+                Ok(count)
+            }
+            error => error,
         }
     }
 }
