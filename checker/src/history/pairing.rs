@@ -269,6 +269,8 @@ fn complete(
             operation.returned_ns = line.time;
             if error.seen.is_some() {
                 operation.observed = value(history, error.seen)?;
+            } else if may_poll(line.f.as_str()) && has_poll(history, line.value) {
+                operation.observed = value(history, line.value)?;
             }
         }
         EventType::Invoke | EventType::Info => {
@@ -280,6 +282,21 @@ fn complete(
     }
     history.operations[place] = operation;
     Ok(())
+}
+
+/// Whether the value of this function matters even if it fails: a poll in an aborted transaction
+/// may have advanced the consumer of a log.
+pub(super) fn may_poll(f: &str) -> bool {
+    matches!(f, "txn" | "poll")
+}
+
+fn has_poll(history: &History, json: Option<Json<'_>>) -> bool {
+    let has_result = |json: &str| json.contains("poll\",");
+    match json {
+        None => false,
+        Some(Json::Known(value)) => has_result(&history.value(value)),
+        Some(Json::Text(json)) => has_result(json),
+    }
 }
 
 /// A completion may leave its key out; where it stands, it must be the invocation's.

@@ -27,7 +27,7 @@ use crate::history::line::{Actor, Json, Line, Text};
 use crate::history::moments::{Moments, STEP_NS};
 use crate::history::names::Names;
 use crate::history::operation::{MISMATCH, UNSAID};
-use crate::history::pairing::{ACTORS, Pairing};
+use crate::history::pairing::{ACTORS, Pairing, may_poll};
 use crate::history::values::{DEPTH_MAX, ValueId, ValueTable};
 use crate::history::vocabulary::reports_absence;
 use crate::history::{History, Mark};
@@ -122,7 +122,7 @@ impl Assembly {
             at_entry(ReadErrorKind::TooMany { what, limit })
         };
         let small = |number: u64| u32::try_from(number).map_err(|_| too_many());
-        let says_nothing = matches!(entry.kind, EventType::Fail | EventType::Info);
+        let says_nothing = says_nothing(entry.kind, &entry.f);
         let is_absent = |(name, value): &(String, Form)| reports_absence(name, &json_of(value));
         let value = match &entry.value {
             // What is not `ok` has seen nothing.
@@ -199,7 +199,7 @@ impl Assembly {
             let (what, limit) = ("entries", u64::from(NONE));
             return Err(at((line, column, place), ReadErrorKind::TooMany { what, limit }));
         };
-        let says_nothing = matches!(usual.kind, EventType::Fail | EventType::Info);
+        let says_nothing = says_nothing(usual.kind, usual.f);
         let key = self.name(usual.key);
         self.steps.push(Step {
             index: usual.index.unwrap_or(NO_TIME),
@@ -325,6 +325,10 @@ impl Assembly {
 
 fn at((line, column, place): (u64, usize, u64), kind: ReadErrorKind) -> ReadError {
     ReadError { line, column: Some(column), operation: Some(place), kind }
+}
+
+fn says_nothing(kind: EventType, f: &str) -> bool {
+    kind == EventType::Info || kind == EventType::Fail && !may_poll(f)
 }
 
 fn put_in_order(steps: &mut [Step]) -> Result<(), ReadError> {

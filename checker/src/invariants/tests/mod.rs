@@ -10,6 +10,7 @@ mod ledgers;
 mod locks;
 mod log_oracle;
 mod logs;
+mod named_models;
 mod owners;
 mod permits;
 mod queue_runs;
@@ -105,7 +106,11 @@ fn verdict(history: &History, model: ModelChoice) -> Verdict {
 
 fn stands_alone(witness: &Witness, model: ModelChoice) {
     let lines = witness.history_lines();
-    let alone = read(&lines[..], &ReadOptions::default()).unwrap().history;
+    let alone = match model {
+        // Only a foreign file has the flag of a seek.
+        ModelChoice::Log => read(&lines[..], &ReadOptions::default()).unwrap().history,
+        _ => History::read(&lines[..]).unwrap(),
+    };
     let results = check_model(&alone, model, &Options::default());
     let is_invalid = |result: &ModelResult| result.answer.verdict() == Verdict::Invalid;
     assert!(

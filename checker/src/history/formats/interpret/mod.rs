@@ -224,6 +224,7 @@ fn understood(
             "guessed that values are pairs `[version value]`; the versions are not judged".into(),
         );
     }
+    transactions::recognise_transfers(&mut history, given.options.fields.model());
     let (format, open, question) = (given.format, given.open, given.question);
     normalize::apply(
         &mut history,

@@ -7,6 +7,8 @@ use super::wrapped::is_around;
 use crate::history::operation::{Function, Outcome, SmallId};
 use crate::history::values::ValueId;
 use crate::history::{History, Names};
+use crate::invariants::transfer_accounts;
+use crate::model::ModelChoice;
 
 /// The function of a transaction.
 pub(super) const TXN: &str = "txn";
@@ -117,6 +119,28 @@ pub(super) fn recognise(history: &mut History) {
         }
         history.operations[place] = operation;
     }
+}
+
+/// Under a bank model that the user named, every operation on `{from, to, amount}` is a transfer,
+/// whatever the statement behind it is called.
+pub(super) fn recognise_transfers(history: &mut History, model: Option<ModelChoice>) {
+    if !matches!(model, Some(ModelChoice::Bank | ModelChoice::OverdraftBank)) {
+        return;
+    }
+    let mut functions = Names::default();
+    for place in 0..history.operations.len() {
+        let operation = history.operations[place];
+        let name = match (history.function(&operation), operation.f) {
+            (_, Function::Read) => continue,
+            (name @ "transfer", _) => name,
+            _ if transfer_accounts(&history.value(operation.argument)).is_some() => "transfer",
+            (name, Function::Other(_)) => name,
+            _ => continue,
+        };
+        let id = SmallId::new(functions.intern(name));
+        history.operations[place].f = id.map_or(Function::Write, Function::Other);
+    }
+    history.functions = functions;
 }
 
 /// Whether an answer is that to this write or append, and has another value in it. A request without

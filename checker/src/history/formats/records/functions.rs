@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::given::FieldNames;
 use super::question::{Question, shown};
 use super::words::{Meaning, Vague};
+use crate::model::ModelChoice;
 
 /// The objects whose functions these are.
 const OBJECTS: [(&str, &[&str]); 6] = [
@@ -34,6 +35,7 @@ impl Functions {
         let mut functions = BTreeMap::new();
         let mut vague: Vec<(String, &'static Vague)> = Vec::new();
         let (mut unknown, mut numbers) = (Vec::new(), Vec::new());
+        let named = given.model().map(object_of);
         for name in names {
             if let Some(ours) = given.function(&name) {
                 functions.insert(name, ours.to_owned());
@@ -45,6 +47,7 @@ impl Functions {
             }
             match Meaning::of(&name) {
                 Meaning::Is(ours) => drop(functions.insert(name, ours.to_owned())),
+                Meaning::Vague(meanings) if !meanings.fits(named) => unknown.push(name),
                 Meaning::Vague(meanings) => vague.push((name, meanings)),
                 Meaning::Unknown if name.parse::<f64>().is_ok() => numbers.push(name),
                 Meaning::Unknown => unknown.push(name),
@@ -76,7 +79,7 @@ impl Functions {
         if !open.is_empty() && unknown.is_empty() {
             let reads = functions.iter().filter(|(_, ours)| *ours == "read");
             let reads: Vec<&String> = reads.map(|(theirs, _)| theirs).collect();
-            return Err(of_vague(&open, &reads, sees_lists));
+            return Err(of_vague(&open, &reads, named, sees_lists));
         }
         let open = open.into_iter().map(|(name, _)| name);
         functions.extend(unknown.into_iter().chain(open).map(|name| (name.clone(), name)));
@@ -96,6 +99,26 @@ impl Functions {
     /// Adds the functions that the begin of the file did not have.
     pub(super) fn extend(&mut self, others: Functions) {
         self.0.extend(others.0);
+    }
+}
+
+/// What [`OBJECTS`] calls the objects of a model.
+fn object_of(model: ModelChoice) -> &'static str {
+    match model.noun() {
+        "register" | "store" => "a register",
+        "set" => "a set",
+        "counter" => "a counter",
+        "queue" => "a queue",
+        "lock" | "semaphore" => "a lock",
+        "log" => "a log with offsets",
+        other => other,
+    }
+}
+
+impl Vague {
+    /// Whether it has a meaning for the object that the user named, if any.
+    fn fits(&self, named: Option<&str>) -> bool {
+        named.is_none_or(|named| self.meanings.iter().any(|(object, _)| *object == named))
     }
 }
 
@@ -122,15 +145,17 @@ fn of_numbers(numbers: &[String]) -> Question {
     }
 }
 
-/// `reads` are the names that mean a read, which takes elements out of a queue.
+/// `reads` are the names that mean a read, which takes elements out of a queue. `named` is the
+/// object of the model that the user named; no other one is proposed.
 fn of_vague(
     open: &[(String, &'static Vague)],
     reads: &[&String],
+    named: Option<&str>,
     sees_lists: impl Fn(&str) -> bool,
 ) -> Question {
     let names: Vec<String> = open.iter().map(|(name, _)| shown(name)).collect();
     let mut answers = Vec::new();
-    for (object, _) in OBJECTS {
+    for (object, _) in OBJECTS.into_iter().filter(|it| named.is_none_or(|named| named == it.0)) {
         let item = |(name, meanings): &(String, &'static Vague)| {
             let (_, ours) = meanings.meanings.iter().find(|(of, _)| *of == object)?;
             let ours = if *ours == "dequeue" && sees_lists(name) { "drain" } else { ours };

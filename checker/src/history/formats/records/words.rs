@@ -127,7 +127,7 @@ impl Stage {
 }
 
 /// The functions of Squall's models, and those that it understands beside them.
-pub(super) const FUNCTIONS: [&str; 28] = [
+pub(super) const FUNCTIONS: [&str; 30] = [
     "read",
     "write",
     "cas",
@@ -154,6 +154,8 @@ pub(super) const FUNCTIONS: [&str; 28] = [
     "assign",
     "subscribe",
     "crash",
+    "debug-topic-partitions",
+    "broadcast",
     "delete",
     "upsert",
 ];
