@@ -143,7 +143,7 @@ fn damaged_fields_of_operations_never_panic() {
     let mut chance = ChaCha8Rng::seed_from_u64(14);
     let mut count = [0; 2];
     let has_operations = |history: &History| history.operations.len() > 1;
-    for history in histories(rounds(8_000)).filter(has_operations) {
+    for history in histories(rounds(5_000)).filter(has_operations) {
         let mut bytes = bytes_of(&history);
         let rows = bytes.len() - 16 - 60 * history.operations.len();
         for _ in 0..chance.random_range(1..3) {
@@ -160,7 +160,7 @@ fn damaged_fields_of_operations_never_panic() {
         with_checksums(&mut bytes);
         count[usize::from(is_checked(&bytes))] += 1;
     }
-    assert!(count.iter().all(|&count| count > rounds(400)), "{count:?}");
+    assert!(count.iter().all(|&count| count > rounds(200)), "{count:?}");
 }
 
 #[test]

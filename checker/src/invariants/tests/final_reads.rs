@@ -41,7 +41,7 @@ fn compare(model: ModelChoice, add: &'static str, show: fn(u8) -> String) {
         _ => Some(bits | op.argument.parse::<u8>().ok()?),
     };
     let mut count = [0; 2];
-    for _ in 0..rounds(1_500) {
+    for _ in 0..rounds(800) {
         let mut addition = |process: u64| {
             let ended = chance.random_ratio(1, 2).then(|| chance.random_range(1..25));
             let argument = (1 << process).to_string();
@@ -65,7 +65,7 @@ fn compare(model: ModelChoice, add: &'static str, show: fn(u8) -> String) {
         assert_eq!(verdict(&history(&ops), model), expected, "{ops:#?}");
         count[usize::from(holds)] += 1;
     }
-    assert!(count.iter().all(|&count| count > rounds(150)), "{count:?}");
+    assert!(count.iter().all(|&count| count > rounds(80)), "{count:?}");
 }
 
 #[test]

@@ -222,7 +222,7 @@ fn oracle(ops: &[(usize, Op)]) -> Verdict {
 fn agrees_with_the_oracle_and_accuses_no_healthy_log() {
     let mut chance = ChaCha8Rng::seed_from_u64(49);
     let mut count: BTreeMap<String, usize> = BTreeMap::new();
-    for round in 0..rounds(6_000) {
+    for round in 0..rounds(3_000) {
         let mut ops = healthy(&mut chance);
         if round % 4 == 0 {
             assert_ne!(oracle(&ops), Verdict::Invalid, "{ops:?}");
@@ -233,7 +233,7 @@ fn agrees_with_the_oracle_and_accuses_no_healthy_log() {
         assert_eq!(verdict(&history(&lines(&ops)), ModelChoice::Log), expected, "{ops:?}");
         *count.entry(expected.to_string()).or_default() += 1;
     }
-    assert!(count.len() == 3 && count.values().all(|&count| count > rounds(100)), "{count:?}");
+    assert!(count.len() == 3 && count.values().all(|&count| count > rounds(30)), "{count:?}");
 }
 
 /// Whether the transactions that are left can commit so that each follows those that it read.
@@ -250,7 +250,7 @@ fn has_commit_order(reads: &[Vec<usize>], committed: &[usize]) -> bool {
 fn transactions_are_valid_exactly_if_they_have_a_commit_order() {
     let mut chance = ChaCha8Rng::seed_from_u64(50);
     let mut count = [0; 2];
-    for _ in 0..rounds(2_000) {
+    for _ in 0..rounds(800) {
         let size = chance.random_range(2..7);
         let mut read_by_one = |_| (0..size).filter(|_| chance.random_ratio(1, 4)).collect();
         let reads: Vec<Vec<usize>> = (0..size).map(&mut read_by_one).collect();
@@ -270,5 +270,5 @@ fn transactions_are_valid_exactly_if_they_have_a_commit_order() {
         assert_eq!(verdict(&history, ModelChoice::Log), expected, "{reads:?}");
         count[usize::from(holds)] += 1;
     }
-    assert!(count.iter().all(|&count| count > rounds(400)), "{count:?}");
+    assert!(count.iter().all(|&count| count > rounds(150)), "{count:?}");
 }

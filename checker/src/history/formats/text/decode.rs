@@ -22,9 +22,14 @@ const READ_BYTES: usize = 64 << 10;
 /// A gzip file may unpack to this many bytes, and [`EXPANSION_MAX`] more for each of its own.
 const UNPACKED_BYTES_FREE: u64 = 64 << 20;
 
-/// Histories shrink to between a tenth and a hundredth. Endless blank lines, comments or empty
-/// archives shrink further, and a small file of them would keep any reader busy for minutes.
+/// Histories shrink to between a tenth and a hundredth. Endless blank lines or comments
+/// shrink further, and a small file of them would keep any reader busy for minutes.
 const EXPANSION_MAX: u64 = 200;
+
+/// The same for a gzip stream inside another, which hardly shrinks again unless it is a long series
+/// of empty archives. Each of these is slow to open.
+const INNER_BYTES_FREE: u64 = 1 << 20;
+const INNER_EXPANSION_MAX: u64 = 20;
 
 /// The same text in UTF-8.
 pub(super) fn decoded<'a>(mut text: Text<'a>, findings: &Findings) -> io::Result<Text<'a>> {
@@ -36,8 +41,9 @@ pub(super) fn decoded<'a>(mut text: Text<'a>, findings: &Findings) -> io::Result
             break;
         } else if head.starts_with(GZIP) {
             let count = Arc::new(AtomicU64::new(0));
+            let outer = packed_bytes.clone();
             let packed_bytes = packed_bytes.get_or_insert_with(|| count.clone()).clone();
-            let packed = Counted { source: text.into_source(), count };
+            let packed = Counted { source: text.into_source(), count, outer };
             Box::new(Unpacked {
                 source: MultiGzDecoder::new(BufReader::with_capacity(READ_BYTES, packed)),
                 packed_bytes,
@@ -74,16 +80,29 @@ impl<S: Read> Read for ReturnsOnly<S> {
     }
 }
 
-/// A source that counts its bytes.
+fn expands_too_much(factor: u64) -> io::Error {
+    io::Error::other(format!(
+        "the gzip file unpacks to more than {factor} times its size, as endless blank lines or \
+         comments do; if it is a history, type `gzip -dc FILE | squall check -`"
+    ))
+}
+
+/// The packed bytes of a gzip stream, counted.
 struct Counted<S> {
     source: S,
     count: Arc<AtomicU64>,
+    /// Those of the outermost stream, if this one is inside it.
+    outer: Option<Arc<AtomicU64>>,
 }
 
 impl<S: Read> Read for Counted<S> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let count = self.source.read(into)?;
-        self.count.fetch_add(count as u64, Ordering::Relaxed);
+        let total = self.count.fetch_add(count as u64, Ordering::Relaxed);
+        let outer = self.outer.as_ref().map(|outer| outer.load(Ordering::Relaxed));
+        if outer.is_some_and(|outer| total > INNER_BYTES_FREE + INNER_EXPANSION_MAX * outer) {
+            return Err(expands_too_much(INNER_EXPANSION_MAX));
+        }
         Ok(count)
     }
 }
@@ -117,11 +136,7 @@ impl<S: io::BufRead> Read for Unpacked<S> {
                 self.unpacked_bytes += count as u64;
                 let packed_bytes = self.packed_bytes.load(Ordering::Relaxed);
                 if self.unpacked_bytes > UNPACKED_BYTES_FREE + EXPANSION_MAX * packed_bytes {
-                    return Err(io::Error::other(format!(
-                        "the gzip file unpacks to more than {EXPANSION_MAX} times its size, as \
-                         endless blank lines or comments do; if it is a history, type \
-                         `gzip -dc FILE | squall check -`"
-                    )));
+                    return Err(expands_too_much(EXPANSION_MAX));
                 }
                 Ok(count)
             }
