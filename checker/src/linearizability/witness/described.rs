@@ -33,6 +33,10 @@ pub(super) fn operation(operation: &WitnessOperation) -> String {
             "{f} {}",
             transaction(if known { &operation.value } else { asked_of(operation) })
         ),
+        // The one step of a log, with the offsets that it returned.
+        "send" | "poll" if known && operation.value.starts_with("[[") => {
+            transaction(&operation.value).trim_start_matches(':').to_owned()
+        }
         _ => format!("{f} {asked}"),
     };
     let folded = match operation.folded {
