@@ -63,7 +63,7 @@ pub enum ModelChoice {
     Semaphore(Option<NonZeroU8>),
     /// [`Counter`], of which what additions return is not judged.
     PlainCounter,
-    /// A counter that must be right at the last read.
+    /// A counter that must be right at each final read.
     TolerantCounter,
     /// A set that may show elements late, and that loses none.
     SetFull,

@@ -21,7 +21,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "unpacks 80 MB twice"]
+#[ignore = "unpacks 80 MB"]
 fn gzip_that_expands_without_end_is_refused() {
     let endless = |begin: &str, filler: &str| {
         let filler = gzip(filler.repeat((1 << 20) / filler.len()).as_bytes());

@@ -31,6 +31,9 @@ const EXPANSION_MAX: u64 = 200;
 const INNER_BYTES_FREE: u64 = 1 << 20;
 const INNER_EXPANSION_MAX: u64 = 20;
 
+/// Most white space in a row in a gzip file. Empty lines are the slowest bytes to read.
+const BLANK_BYTES_MAX: usize = 4 << 20;
+
 /// The same text in UTF-8.
 pub(super) fn decoded<'a>(mut text: Text<'a>, findings: &Findings) -> io::Result<Text<'a>> {
     // Of the outermost gzip stream, so that packing twice does not multiply the limit.
@@ -48,6 +51,7 @@ pub(super) fn decoded<'a>(mut text: Text<'a>, findings: &Findings) -> io::Result
                 source: MultiGzDecoder::new(BufReader::with_capacity(READ_BYTES, packed)),
                 packed_bytes,
                 unpacked_bytes: 0,
+                blank_bytes: 0,
                 findings: findings.clone(),
                 ended: false,
             })
@@ -112,6 +116,8 @@ struct Unpacked<S> {
     source: MultiGzDecoder<S>,
     packed_bytes: Arc<AtomicU64>,
     unpacked_bytes: u64,
+    /// Of the latest reads that had nothing but white space.
+    blank_bytes: usize,
     findings: Findings,
     ended: bool,
 }
@@ -133,6 +139,16 @@ impl<S: io::BufRead> Read for Unpacked<S> {
                 Err(io::Error::new(error.kind(), format!("the gzip file is damaged: {error}")))
             }
             Ok(count) => {
+                // UTF-16 has a zero beside each blank.
+                let is_blank = |byte: &u8| byte.is_ascii_whitespace() || *byte == 0;
+                let is_blank = into[..count].iter().all(is_blank);
+                self.blank_bytes = if is_blank { self.blank_bytes + count } else { 0 };
+                if self.blank_bytes > BLANK_BYTES_MAX {
+                    return Err(io::Error::other(format!(
+                        "the gzip file unpacks to more than {} MiB of white space in a row",
+                        BLANK_BYTES_MAX >> 20
+                    )));
+                }
                 self.unpacked_bytes += count as u64;
                 let packed_bytes = self.packed_bytes.load(Ordering::Relaxed);
                 if self.unpacked_bytes > UNPACKED_BYTES_FREE + EXPANSION_MAX * packed_bytes {
