@@ -31,6 +31,7 @@ pub(crate) mod image;
 mod judging;
 pub mod log;
 pub mod memory;
+mod model_program;
 pub(crate) mod options;
 pub(crate) mod pack;
 pub(crate) mod parse;

@@ -141,6 +141,7 @@ const FLOORS: &[&str] = &[
     "exact",
     "pack",
     "options",
+    "model_program",
     "judging",
     "campaign",
     "doctor",

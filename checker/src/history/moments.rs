@@ -41,7 +41,7 @@ pub struct Placed {
 
 impl Moments {
     /// The file's time of an event that has this time here.
-    pub(super) fn recorded_ns(&self, time_ns: u64) -> u64 {
+    pub(crate) fn recorded_ns(&self, time_ns: u64) -> u64 {
         match self {
             Moments::Recorded | Moments::Counted => time_ns,
             Moments::Moved(events) => {

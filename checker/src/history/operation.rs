@@ -115,7 +115,7 @@ pub struct Operation {
 pub const MISMATCH: &str = "mismatch";
 
 /// The kind of a failed compare-and-set's error that nobody told: it may have compared or not.
-pub(super) const UNSAID: &str = "unsaid";
+pub(crate) const UNSAID: &str = "unsaid";
 
 /// The return of an operation that is open to the end of time.
 pub(super) const NEVER_NS: u64 = u64::MAX;

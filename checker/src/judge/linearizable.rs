@@ -7,6 +7,7 @@ use super::finding::{Class, RuleFinding};
 use super::invariant;
 use crate::history::History;
 use crate::invariants::Rule;
+use crate::linearizability::general::EXTERNAL_ALGORITHM;
 use crate::linearizability::{
     ObjectResult, Options, Witness, check_objects, first_violation_of, is_of_transactions,
 };
@@ -42,7 +43,7 @@ pub enum Chosen {
 /// What was judged, and how.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Examination {
-    /// The model.
+    /// The model; meaningless if [`Examination::is_external`].
     pub model: ModelChoice,
     /// Why this one.
     pub chosen: Chosen,
@@ -90,8 +91,17 @@ impl Examination {
         Examination { model: ModelChoice::Kv, chosen, objects: Vec::new(), algorithms }
     }
 
+    /// Whether an [`ExternalModel`](crate::model::ExternalModel) has judged.
+    pub fn is_external(&self) -> bool {
+        self.algorithms.contains_key(EXTERNAL_ALGORITHM)
+    }
+
     /// An object as a sentence names it: "key `k3`", "queue `q`", "the register".
     pub fn name(&self, history: &History, object: &ObjectResult) -> String {
+        if self.is_external() {
+            let name = object.name(history);
+            return name.map_or_else(|| "the history".into(), |name| format!("partition `{name}`"));
+        }
         let of_key = matches!(object, ObjectResult::Register(_)) || self.model == ModelChoice::Kv;
         let noun = if of_key { "key" } else { self.model.noun() };
         match object.name(history) {
@@ -108,7 +118,11 @@ impl Examination {
 
     /// `79 keys`, `3 objects`.
     pub(super) fn counted(&self) -> String {
-        let noun = if self.model.is_register() { "keys" } else { "objects" };
+        let noun = match self.model {
+            _ if self.is_external() => "partitions",
+            model if model.is_register() => "keys",
+            _ => "objects",
+        };
         format!("{} {noun}", self.objects.len())
     }
 }
@@ -133,18 +147,27 @@ pub(super) fn findings(
     let violation = first_violation_of(&examination.objects);
     let witness = violation.and_then(|object| object.witness(history, examination.model));
     let witness = witness.map(|witness| witness.quoting_file(history));
-    let broken = witness.as_ref().map(|witness| broken(witness, examination));
     let promise = if is_of_transactions(history, examination.model) {
         "strictly serializable"
     } else {
         "linearizable"
     };
-    let findings = broken
+    (findings_with_witness(history, examination, witness.as_ref(), promise), witness)
+}
+
+/// The findings where the witness is known. `promise` is what valid objects are.
+pub(super) fn findings_with_witness(
+    history: &History,
+    examination: &Examination,
+    witness: Option<&Witness>,
+    promise: &str,
+) -> Vec<RuleFinding> {
+    let broken = witness.map(|witness| broken(witness, examination));
+    broken
         .into_iter()
         .chain(undecided(RULE, history, examination))
         .chain(holds(examination, promise))
-        .collect();
-    (findings, witness)
+        .collect()
 }
 
 fn broken(witness: &Witness, examination: &Examination) -> RuleFinding {
@@ -187,6 +210,7 @@ fn holds(examination: &Examination, promise: &str) -> Option<RuleFinding> {
     let message = match &examination.objects[..] {
         [] => return None,
         _ if !all_valid => return None,
+        [_] if examination.is_external() => format!("the history is {promise}"),
         [only] if examination.model.is_register() => {
             format!("the only key is linearizable (decided by {})", only.algorithm())
         }

@@ -62,7 +62,7 @@ pub(super) fn unobserved(history: &History) -> Vec<String> {
 }
 
 /// How many keys have operations, and none that says what it saw.
-fn unobserved_keys(history: &History) -> Option<String> {
+pub(super) fn unobserved_keys(history: &History) -> Option<String> {
     if history.keys.len() < 2 || has_ranges(history) {
         return None;
     }

@@ -4,6 +4,7 @@
 mod chain;
 mod claims;
 mod described;
+mod external;
 mod heart;
 mod invariant;
 mod lines;
@@ -12,6 +13,8 @@ mod quoted;
 mod sentence;
 mod table;
 mod texts;
+
+use std::collections::BTreeMap;
 
 pub use self::heart::Heart;
 pub(crate) use self::model::is_of_transactions;
@@ -51,6 +54,8 @@ pub struct Witness {
     spellings: Vec<(String, String)>,
     /// The invocation lines of the `assign` operations that seek to the beginning of a log.
     seeks: Vec<u64>,
+    /// For an external model, each operation with all its fields, by the line of its invocation.
+    descriptions: BTreeMap<u64, String>,
 }
 
 /// One operation of a witness, with its names and values as they came.
@@ -172,6 +177,7 @@ impl Witness {
             spellings: Vec::new(),
             numbered: Vec::new(),
             seeks: Vec::new(),
+            descriptions: BTreeMap::new(),
         })
     }
 
@@ -187,7 +193,7 @@ impl Witness {
     /// by itself only with a value that nobody wrote; of any two, each has an order alone. Which of
     /// more operations are needed least would take trying every part of the history.
     pub fn is_smallest(&self) -> bool {
-        self.operations.len() <= 2
+        self.operations.len() <= 2 && self.descriptions.is_empty()
     }
 
     /// What a person calls the object, and its name as it came: `key` and `k3`, `queue` and none.

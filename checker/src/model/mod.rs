@@ -65,6 +65,7 @@ use crate::history::operation::{Operation, Outcome};
 
 mod choice;
 mod counter;
+mod external;
 mod kv;
 mod lists;
 mod mutex;
@@ -78,6 +79,8 @@ mod value;
 
 pub use self::choice::ModelChoice;
 pub use self::counter::{Counter, CounterOp};
+pub use self::external::ExternalModel;
+pub(crate) use self::external::{file_fields, members, operation_json};
 pub(crate) use self::kv::KvInPlace;
 pub use self::kv::{Kv, KvOp, Micro};
 pub(crate) use self::lists::{Lists, appends};

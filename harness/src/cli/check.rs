@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use squall_checker::history::History;
 use squall_checker::judge::{
-    Chosen, Traces, has_levels, judge_interpretations_at, judge_transactions,
+    Chosen, Traces, has_levels, judge_by_external_model, judge_interpretations_at,
+    judge_transactions,
 };
 use squall_checker::verdict::Verdict;
 
@@ -14,6 +15,7 @@ use super::interrupt::Interrupt;
 use super::{page, proof};
 use crate::exit::usage;
 use crate::judging::{read_traces, store_replay, what_served};
+use crate::model_program::{self, ModelProgram};
 use crate::options::history_file::{self, Contents, HistoryArgs};
 use crate::options::judging::{Deadline, JudgeArgs};
 use crate::report::hints::{self, Done};
@@ -23,7 +25,7 @@ use crate::results::{Input, RunFolder};
 
 /// What `squall check` takes.
 #[derive(Debug, clap::Args)]
-#[command(after_long_help = history_file::FORMATS)]
+#[command(after_long_help = [history_file::FORMATS, model_program::HELP].join("\n\n"))]
 pub(super) struct CheckArgs {
     /// Run folder or history file to judge; `latest` is the last run, `-` is standard input
     #[arg(value_name = "RUN|FILE")]
@@ -99,9 +101,14 @@ pub(super) fn judge_and_print(
     wishes: &Wishes,
     done: Done,
 ) -> Result<u8> {
-    // Only a page and a proof show what the operations did.
-    let is_outlined = input.folder().is_none() && wishes.report.is_none() && wishes.proof.is_none();
-    let reading = &HistoryArgs { model: judging.model, ..reading.clone() };
+    let command = judging.model_program.as_deref();
+    // Only a page, a proof and a model program need what the operations did.
+    let is_outlined = input.folder().is_none()
+        && wishes.report.is_none()
+        && wishes.proof.is_none()
+        && command.is_none();
+    let is_verbatim = command.is_some();
+    let reading = &HistoryArgs { model: judging.model, is_verbatim, ..reading.clone() };
     let contents = history_file::contents(&input.history(), reading, |file| {
         is_outlined && has_levels(file, judging.model)
     })?;
@@ -116,6 +123,12 @@ pub(super) fn judge_and_print(
     let interrupted = || interrupt.as_ref().is_some_and(Interrupt::asked);
     let deadline = judging.deadline();
     let stop = || interrupted() || deadline.passed();
+    let limits = model_program::Limits {
+        timeout: judging.model_timeout(),
+        is_interrupted: &interrupted,
+        is_over_budget: &|| deadline.passed(),
+    };
+    let mut program = command.map(|command| ModelProgram::start(command, limits)).transpose()?;
     let level = judging.level;
     let judging = judging.judging(&stop);
     let is_stored = input.folder().is_some();
@@ -133,8 +146,11 @@ pub(super) fn judge_and_print(
             let history = &interpretations.main.history;
             let of_nodes = input.folder().map(|folder| read_traces(folder, history));
             let traces = of_nodes.as_ref().map_or(Traces::Missing, Traces::AtHand);
-            let report = Report::by(history, extent, || {
-                judge_interpretations_at(&interpretations, traces, &judging, level)
+            let report = Report::by(history, extent, || match &mut program {
+                Some(model) => {
+                    judge_by_external_model(&interpretations, traces, model, &judging.options)
+                }
+                None => judge_interpretations_at(&interpretations, traces, &judging, level),
             });
             let report = report.with_ignored_fields(interpretations.ignored_fields());
             (report, interpretations.main.history, of_nodes)
@@ -144,6 +160,8 @@ pub(super) fn judge_and_print(
         Some(interrupt) => interrupt.during(judge),
         None => judge(),
     };
+    program.map(ModelProgram::finish).transpose()?;
+    report.objects.model_program = command.map(str::to_owned);
     let history = &history;
     say_what_ended(&mut report, &deadline);
     let ended_early = interrupt.as_ref().is_some_and(Interrupt::was_asked)
@@ -162,8 +180,9 @@ pub(super) fn judge_and_print(
     }
     report.judgement.notes.extend(input.folder().and_then(what_served));
     say_what_was_guessed(history, &report);
-    // What was stored of the run before may say more.
-    let witness_at = if ended_early { WitnessAt::Inline } else { store(input, &report)? };
+    // What was stored of the run before may say more, and it depends on no outside program.
+    let keeps_folder = ended_early || command.is_some();
+    let witness_at = if keeps_folder { WitnessAt::Inline } else { store(input, &report)? };
     if let Some(path) = &wishes.picture {
         store_picture(path, &report)?;
     }
@@ -171,7 +190,7 @@ pub(super) fn judge_and_print(
     if let (Done::Run, Some(folder)) = (done, input.folder()) {
         store_replay(folder, history);
     }
-    let folder = input.folder().filter(|_| !ended_early);
+    let folder = input.folder().filter(|_| !keeps_folder);
     let link = page::store(&report, history, of_nodes.as_ref(), folder, typed, &wishes.report)?;
     if let Some(path) = &wishes.proof {
         proof::store(path, &input.history(), history, &report.judgement, &judging)?;

@@ -57,6 +57,10 @@ pub(crate) struct HistoryArgs {
     /// The model that the user named, which decides what ambiguous names mean.
     #[arg(skip)]
     pub(crate) model: Option<ModelChoice>,
+
+    /// Whether functions, values and fields stay as the file has them, for a model program.
+    #[arg(skip)]
+    pub(crate) is_verbatim: bool,
 }
 
 /// What a foreign history cannot say about itself.
@@ -136,6 +140,7 @@ impl HistoryArgs {
         let names =
             self.meaning.fields.iter().cloned().fold(FieldNames::default(), FieldNames::and);
         let names = self.model.into_iter().fold(names, FieldNames::for_model);
+        let names = if self.is_verbatim { names.verbatim() } else { names };
         if self.meaning.strict { names.strict() } else { names }
     }
 
@@ -284,6 +289,8 @@ fn understand_bytes(source: Bytes, path: &Path, args: &HistoryArgs) -> Result<In
         independent: match args.meaning.independent {
             Tuples::Yes => Independent::Yes,
             Tuples::No => Independent::No,
+            // A model program is written for one shape of values.
+            Tuples::Auto if args.is_verbatim => Independent::No,
             Tuples::Auto => Independent::Auto,
         },
         initial: args.meaning.init.clone(),

@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::builder::{
+    NonEmptyStringValueParser, PossibleValue, PossibleValuesParser, TypedValueParser,
+};
 use squall_checker::judge::Judging;
 use squall_checker::linearizability::{Budget, Options};
 use squall_checker::model::ModelChoice;
@@ -25,6 +27,15 @@ pub(crate) struct JudgeArgs {
     /// Model that the history must obey [default: guessed from the names of its operations]
     #[arg(long, value_name = "MODEL", value_parser = ModelParser)]
     pub(crate) model: Option<ModelChoice>,
+
+    /// Shell command of a program that is the model: it answers JSON lines with the initial state
+    /// and the next states of an operation (see below)
+    #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["model", "level", "init", "values", "proof", "verify"])]
+    pub(crate) model_program: Option<String>,
+
+    /// How long the model program may take for one answer [default: 10s]
+    #[arg(long, value_name = "TIME", requires = "model_program", value_parser = parse_time_ms)]
+    model_timeout: Option<u64>,
 
     /// Isolation level that the store promises to transactions, or to plain reads and writes: ser,
     /// si, rr, rc, pl-2, ra, causal, prefix or pl-1, each also with `session-` or `strong-` before
@@ -75,6 +86,11 @@ impl JudgeArgs {
             began: Instant::now(),
             fired: AtomicBool::new(false),
         }
+    }
+
+    /// How long the model program may take for one answer.
+    pub(crate) fn model_timeout(&self) -> Duration {
+        self.model_timeout.map_or(Duration::from_secs(10), Duration::from_millis)
     }
 
     /// Refuses a level beside a model that has none. Counters say what increments return, and the

@@ -36,17 +36,20 @@ pub fn text(report: &Report, done: Done, typed: &Path, folder: Option<&RunFolder
     let mut hints = Vec::new();
     let named = pasted(&folder.map_or_else(|| typed.to_path_buf(), RunFolder::typed));
     let verdict = report.judgement.verdict;
+    let check = report.objects.check_command(&named);
+    // A replay is judged by the built-in model.
+    let can_replay = verdict == Verdict::Invalid && report.objects.model_program.is_none();
     if folder.is_some_and(|folder| folder.exact().is_dir()) {
         hints.push(format!("play the same bytes again: `squall replay {named} --exact`"));
-    } else if verdict == Verdict::Invalid && folder.is_some_and(|folder| folder.plan().exists()) {
+    } else if can_replay && folder.is_some_and(|folder| folder.plan().exists()) {
         hints.push(format!("see how often it comes again: `squall replay {named} --runs 10`"));
     }
     let is_file = folder.is_none() && typed != Path::new(STANDARD_INPUT);
     if verdict == Verdict::Invalid && is_file && matches!(done, Done::Check { .. }) {
-        if report.header.is_some() {
+        if can_replay && report.header.is_some() {
             hints.push(format!("try it again: `squall replay {named} --runs 10`"));
         }
-        hints.push(format!("see it on a page: `squall check {named} --report report.html`"));
+        hints.push(format!("see it on a page: `{check} --report report.html`"));
     }
     if has_failed_write(report) && is_described(report) {
         hints.push(
@@ -66,7 +69,7 @@ pub fn text(report: &Report, done: Done, typed: &Path, folder: Option<&RunFolder
     match done {
         Done::Run => hints.push(format!("judge this run again: `squall check {named}`")),
         Done::Check { numbers: false } => {
-            hints.push(format!("see latencies and faults: `squall check {named} --numbers`"))
+            hints.push(format!("see latencies and faults: `{check} --numbers`"))
         }
         Done::Check { numbers: true } => {}
     }

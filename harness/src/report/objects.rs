@@ -1,6 +1,7 @@
 //! Which objects were judged, each by which algorithm: a table for programs, one line for a person.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde::Serialize;
 use squall_checker::history::History;
@@ -10,6 +11,7 @@ use squall_checker::verdict::Verdict;
 
 use super::Extent;
 use super::evidence::Evidence;
+use super::hints::pasted;
 use super::words::{count, plural};
 
 /// Objects that are listed one by one: a history may have a million keys.
@@ -31,6 +33,9 @@ pub struct Objects {
     /// How many are not listed.
     #[serde(skip_serializing_if = "is_zero")]
     not_listed: usize,
+    /// The command of `--model-program`.
+    #[serde(skip)]
+    pub(crate) model_program: Option<String>,
     /// It is here because this is the only part of a `Report` that can gain fields.
     #[serde(skip)]
     pub(super) evidence: Evidence,
@@ -67,7 +72,11 @@ impl Objects {
             reason: object.reason(history),
         });
         Objects {
-            model: examination.model.name(),
+            model: if examination.is_external() {
+                "custom model"
+            } else {
+                examination.model.name()
+            },
             chosen: match examination.chosen {
                 Chosen::Asked => "asked",
                 Chosen::Declared => "declared",
@@ -77,8 +86,17 @@ impl Objects {
             algorithms: examination.algorithms.clone(),
             objects: rows.collect(),
             not_listed: examination.objects.len().saturating_sub(LISTED_MAX),
+            model_program: None,
             evidence: Evidence::of(history, extent),
         }
+    }
+
+    /// The command that checks a history by the same model program, if there is one. `named` is
+    /// the history as a shell takes it.
+    pub(super) fn check_command(&self, named: &str) -> String {
+        let option = |command| format!(" --model-program {}", pasted(Path::new(command)));
+        let option = self.model_program.as_ref().map(option).unwrap_or_default();
+        format!("squall check {named}{option}")
     }
 
     /// `judged as cas-register: 78 objects by zones, 1 by frontier`; nothing if there was nothing

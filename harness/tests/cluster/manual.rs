@@ -24,7 +24,8 @@ fn programs(page: &str) -> Vec<&str> {
 fn no_other_page_has_a_python_program_that_would_go_untested() {
     let docs = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs")).unwrap().flatten();
     let pages = docs.filter_map(|entry| fs::read_to_string(entry.path()).ok());
-    assert_eq!(pages.map(|page| programs(&page).len()).sum::<usize>(), 3);
+    // Those of models.md are run by tests/commands/model_programs.rs.
+    assert_eq!(pages.map(|page| programs(&page).len()).sum::<usize>(), 5);
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod formats;
 mod interrupt;
 mod invariants;
 mod memory;
+mod model_programs;
 mod models;
 mod nights;
 mod plans;

@@ -22,6 +22,7 @@ pub mod verify;
 mod chain;
 mod claim;
 mod elements;
+mod external;
 mod fast;
 mod fast_counter;
 mod fast_queue;
@@ -40,6 +41,7 @@ mod tests;
 mod texts;
 
 pub use self::claim::Claim;
+pub(crate) use self::external::{ALGORITHM as EXTERNAL_ALGORITHM, Counterexample, check_external};
 pub(crate) use self::problem::interval;
 pub(super) use self::problem::meaning;
 pub(super) use self::proof::claims_and_windows;

@@ -213,7 +213,7 @@ const STATES: u64 = 0x5a7e_5a7e_0000_0001;
 
 /// The pseudo-random number of an operation or a state: two outputs of SplitMix64 (Steele, Lea and
 /// Flood 2014).
-fn number(salt: u64, of: u64) -> u128 {
+pub(super) fn number(salt: u64, of: u64) -> u128 {
     let seed = mix(salt) ^ mix(of.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     u128::from(mix(seed)) << 64 | u128::from(mix(seed ^ 0xd1b5_4a32_d192_ed03))
 }

@@ -60,6 +60,7 @@ impl Witness {
             spellings: Vec::new(),
             numbered: numbered(history, choice),
             seeks: seeks.map(Operation::invoke_line).collect(),
+            descriptions: Default::default(),
             operations,
         }
     }

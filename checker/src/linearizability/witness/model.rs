@@ -8,7 +8,9 @@ use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
 use crate::invariants;
 use crate::linearizability::Options;
-use crate::linearizability::general::{Answer, Claim, ModelResult, Refusal, check_model_of};
+use crate::linearizability::general::{
+    Answer, Claim, EXTERNAL_ALGORITHM, ModelResult, Refusal, check_model_of,
+};
 use crate::model::{Call, Counter, CounterOp, Echoes, Model, ModelChoice, ReturningCounter, Value};
 use crate::sorting::LightSort as _;
 
@@ -20,6 +22,10 @@ impl Witness {
         result: &ModelResult,
     ) -> Option<Witness> {
         let Answer::Invalid(refusal) = &result.answer else { return None };
+        // Only the check itself can ask an external model for a witness.
+        if result.algorithm == EXTERNAL_ALGORITHM {
+            return None;
+        }
         if choice.is_invariant() {
             return Witness::of_invariant(history, choice, result);
         }
@@ -64,6 +70,7 @@ impl Witness {
             spellings: Vec::new(),
             seeks: Vec::new(),
             numbered: if is_plain { Vec::new() } else { numbered(history, choice) },
+            descriptions: Default::default(),
         })
     }
 }

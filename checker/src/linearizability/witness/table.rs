@@ -64,6 +64,9 @@ impl Witness {
     fn row(&self, operation: &WitnessOperation) -> [String; 6] {
         let value = visible(&operation.value, SHOWN_CHARS_MAX);
         let shown = match (operation.f.as_str(), operation.outcome) {
+            _ if !self.descriptions.is_empty() => {
+                self.description(operation.invoke_line).unwrap_or_default().to_owned()
+            }
             _ if self.looks_like_echo(operation) => {
                 format!("{} -> {value}", described::operation(operation))
             }

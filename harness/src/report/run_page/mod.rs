@@ -184,7 +184,7 @@ fn facts(
     let clients = of.history.header.as_ref().map_or_else(String::new, |header| {
         format!("{}, {}", header.workload, plural(u64::from(header.clients), "client"))
     });
-    let model = report.judgement.examination.model.name().to_owned();
+    let model = report.objects.model.to_owned();
     let outcomes = format!(
         "{} ok, {} failed, {} unknown",
         count(summary.outcomes.ok),

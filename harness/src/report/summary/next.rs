@@ -22,6 +22,7 @@ pub(in crate::report) struct Next {
 pub(super) fn of(report: &Report, named: &str, folder: Option<&RunFolder>) -> Vec<Next> {
     let named = pasted(Path::new(named));
     let has_plan = folder.is_some_and(|folder| folder.plan().exists());
+    let check = report.objects.check_command(&named);
     let mut next = Vec::new();
     let mut add = |what: &'static str, command| next.push(Next { what: what.into(), command });
     match report.judgement.verdict {
@@ -29,7 +30,7 @@ pub(super) fn of(report: &Report, named: &str, folder: Option<&RunFolder>) -> Ve
             add("See how often it comes again", format!("squall replay {named} --runs 10"));
         }
         Verdict::Unknown => {
-            let command = format!("squall check {named} --budget 10m,8GiB");
+            let command = format!("{check} --budget 10m,8GiB");
             add("Give the judge more time and memory", command);
         }
         Verdict::HarnessError if is_described(report) => {
@@ -42,7 +43,7 @@ pub(super) fn of(report: &Report, named: &str, folder: Option<&RunFolder>) -> Ve
         }
         Verdict::Valid | Verdict::Invalid => {}
     }
-    add("Judge the record again", format!("squall check {named}"));
+    add("Judge the record again", check);
     if let Some(Untried { what, command }) = untried::of(report) {
         next.push(Next { what: format!("Not tried: {what}").into(), command });
     }

@@ -218,11 +218,13 @@ impl<'a> Candidates<'a> {
                     });
                 if !is_register {
                     let seen = self.seen_by(operation);
+                    let described = self.witness.description(operation.invoke_line());
                     return Shown {
                         operation,
                         part,
                         row,
-                        label: general(self.history, operation, seen),
+                        label: described
+                            .map_or_else(|| general(self.history, operation, seen), str::to_owned),
                         after: None,
                         full: full(self.history, operation, seen),
                         writes: false,

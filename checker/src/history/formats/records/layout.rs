@@ -231,7 +231,7 @@ impl Layout {
                 && [&first, &name].into_iter().all(|name| given.role(name) == Some(Role::Key));
             if pairs.is_empty() || is_part {
                 settled.push((role, name));
-            } else if differ(role, &pairs, is_own(&first, role)) {
+            } else if !is_left_to_model(role, given) && differ(role, &pairs, is_own(&first, role)) {
                 let item = |name: &str| format!("{}={name}", role.word());
                 let answer = |name: &str| (String::new(), vec![item(name)]);
                 let mut answers = vec![answer(&first), answer(&name)];
@@ -293,7 +293,8 @@ impl Layout {
         let proposal = Proposal::of(self, open, sample, given);
         // A number that grows from line to line may be anything.
         let matters = |(role, name): &(Role, String)| {
-            !matches!(role, Role::Time | Role::F) || looks_like(name, *role, sample)
+            !is_left_to_model(*role, given)
+                && (!matches!(role, Role::Time | Role::F) || looks_like(name, *role, sample))
         };
         let values = [Role::Value, Role::Argument, Role::Result];
         let has = |role: Role| self.has(role) || proposal.field(role).is_some();
@@ -350,6 +351,12 @@ impl Layout {
         }
         Err(Question { what, answers })
     }
+}
+
+/// A model program finds the values among the fields itself, so the user is not asked for them.
+fn is_left_to_model(role: Role, given: &FieldNames) -> bool {
+    given.is_verbatim()
+        && matches!(role, Role::Value | Role::Argument | Role::Result | Role::Expected | Role::New)
 }
 
 /// The fields of the first records.

@@ -143,6 +143,7 @@ impl<'a> Steps<'a> {
             None => None,
         };
         let stage = if is_mark { Stage::Ended(EventType::Info) } else { self.stage(record)? };
+        let stage = self.definite_answer(record, f.as_deref(), stage).unwrap_or(stage);
         let (time, end) = if self.are_whole {
             (self.time(record, Role::Begin)?, self.end(record)?)
         } else {
@@ -207,6 +208,27 @@ impl<'a> Steps<'a> {
     /// Whether a status or an error reports an absent key or a condition that did not hold.
     fn is_answer(&self, word: &str) -> bool {
         self.given.term(word).or_else(|| Term::from_answer(word)).is_some()
+    }
+
+    /// For a model program, an absent key and a condition that did not hold are definite outcomes.
+    /// It could not object to an operation of unknown outcome, which the search may leave out.
+    fn definite_answer(&self, record: &Record, f: Option<&str>, stage: Stage) -> Option<Stage> {
+        if !self.given.is_verbatim() || stage != Stage::Ended(EventType::Info) {
+            return None;
+        }
+        let word = |role: Role| self.layout.get(record, role).map(words);
+        let is_info = |word: &String| {
+            self.given.stage(word).or_else(|| Stage::of(word)) == Some(stage)
+                && !self.is_answer(word)
+        };
+        let answers = [Role::Type, Role::Outcome, Role::Error].into_iter().filter_map(word);
+        let mut answers = answers.filter(|word| self.given.stage(word).is_none());
+        let term =
+            answers.find_map(|it| self.given.term(&it).or_else(|| Term::from_answer(&it)))?;
+        let is_read = term == Term::Absent && f.is_some_and(|f| SEE.contains(&f));
+        let kind = if is_read { EventType::Ok } else { EventType::Fail };
+        // The recorder's own word outweighs the answer.
+        word(Role::Type).filter(is_info).is_none().then_some(Stage::Ended(kind))
     }
 
     /// Says what was left out.

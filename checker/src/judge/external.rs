@@ -1,0 +1,99 @@
+//! Judges a history by an [`ExternalModel`] in place of a built-in one. All other rules apply as
+//! usual.
+
+use std::collections::BTreeSet;
+
+use super::account::vacuous;
+use super::interpretations::in_all_readings;
+use super::linearizable::{Chosen, Examination, findings_with_witness};
+use super::timeline::Timeline;
+use super::{Judged, Judgement, Traces, vacuity, with_all_rules};
+use crate::escape::visible;
+use crate::history::History;
+use crate::history::formats::interpret::Interpretations;
+use crate::history::operation::Outcome;
+use crate::linearizability::general::{EXTERNAL_ALGORITHM, check_external};
+use crate::linearizability::{ObjectResult, Options, Witness};
+use crate::model::{ExternalModel, ModelChoice};
+use crate::verdict::Verdict;
+
+/// Judges the history of a file by a model that lives outside the checker. Where the readings of
+/// the file end in different verdicts, the answer is unknown and names the option that decides.
+pub fn judge_by_external_model(
+    all: &Interpretations,
+    traces: Traces<'_>,
+    model: &mut dyn ExternalModel,
+    options: &Options<'_>,
+) -> Judgement {
+    let readings: Vec<_> = std::iter::once(&all.main).chain(&all.others).collect();
+    let flags: Vec<&[&'static str]> = readings.iter().map(|one| &one.flags[..]).collect();
+    let mut judgement = in_all_readings(&flags, false, |index| {
+        judge_reading(&readings[index].history, traces, model, options)
+    });
+    judgement.notes.extend(all.omissions());
+    judgement
+}
+
+fn judge_reading(
+    history: &History,
+    traces: Traces<'_>,
+    model: &mut dyn ExternalModel,
+    options: &Options<'_>,
+) -> Judgement {
+    let check = check_external(history, model, options);
+    let objects = check.results.into_iter().map(ObjectResult::Other).collect();
+    let mut examination =
+        Examination::with_objects(history, ModelChoice::Kv, Chosen::Asked, objects);
+    // Also of an empty history.
+    examination.algorithms.entry(EXTERNAL_ALGORITHM).or_default();
+    let witness = check.counterexample.map(|found| Witness::of_external(history, &found));
+    let findings = findings_with_witness(history, &examination, witness.as_ref(), "linearizable");
+    let judged = Judged { examination, findings, witness, levels: None };
+    let mut judgement = with_all_rules(history, &Timeline::of(history), traces, judged);
+    replace_vacuity(history, &mut judgement);
+    judgement.notes.extend(check.failure_with_effect.map(|index| {
+        let line = history.operations[index].invoke_line();
+        format!("the model lets failed operations change the state, such as that on line {line}")
+    }));
+    if judgement.verdict == Verdict::Valid {
+        judgement.notes.extend(errors_of_unknown_outcome(history));
+    }
+    judgement
+}
+
+/// Most errors that are named in a note, and the characters of each.
+const ERRORS_MAX: usize = 4;
+const ERROR_CHARS_MAX: usize = 40;
+
+/// An operation of one line that has an error is read as one of unknown outcome, which the search
+/// may leave out whatever the model says.
+fn errors_of_unknown_outcome(history: &History) -> Option<String> {
+    let unknown = history.operations.iter().filter(|operation| {
+        operation.outcome == Outcome::Unknown
+            && operation.complete_line() == Some(operation.invoke_line())
+    });
+    let errors: BTreeSet<&str> = unknown.filter_map(|it| history.error_kind(it)).collect();
+    let quoted = |error: &&str| format!("`{}`", visible(error, ERROR_CHARS_MAX));
+    let errors: Vec<String> = errors.iter().take(ERRORS_MAX).map(quoted).collect();
+    (!errors.is_empty()).then(|| {
+        format!(
+            "errors such as {} were read as unknown outcomes, which need not fit the model; name those that are definite answers with `--fields fail=ERROR`",
+            errors.join(", ")
+        )
+    })
+}
+
+/// The usual rule tells observations by the names of their functions, which mean nothing here. So
+/// any operation that succeeded counts as one.
+fn replace_vacuity(history: &History, judgement: &mut Judgement) {
+    let (usual, unobserved) = (vacuity::of_nothing(history), vacuity::unobserved_keys(history));
+    judgement.findings.retain(|finding| !usual.contains(finding));
+    judgement.notes.retain(|note| Some(note) != unobserved.as_ref());
+    if history.operations.iter().all(|operation| operation.outcome != Outcome::Ok) {
+        let remedy = "the history needs operations that end with `ok`";
+        let finding = vacuous(vacuity::RULE, "no operation in this history succeeded", remedy);
+        let index = judgement.findings.partition_point(|it| it.verdict >= Verdict::Vacuous);
+        judgement.findings.insert(index, finding);
+    }
+    judgement.verdict = Verdict::merge(judgement.findings.iter().map(|finding| finding.verdict));
+}

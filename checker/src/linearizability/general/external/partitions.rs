@@ -1,0 +1,89 @@
+//! Splits a history into the partitions that an external model names.
+
+use rustc_hash::FxHashMap;
+
+use crate::history::History;
+use crate::model::{ExternalModel, Value, operation_json};
+
+/// Operations in one question to the model.
+const BATCH: usize = 512;
+
+/// Most keys in the name of a partition.
+const KEYS_NAMED_MAX: usize = 8;
+
+/// Operations that share one state.
+pub(super) struct Partition {
+    /// Its keys, `a, b`; empty for the whole history.
+    pub(super) name: String,
+    /// Indices in [`History::operations`], ascending.
+    pub(super) operations: Vec<u32>,
+}
+
+/// The history as one partition, unless it is empty.
+pub(super) fn whole(history: &History) -> Vec<Partition> {
+    let operations: Vec<u32> = (0..history.operations.len() as u32).collect();
+    let has_any = !operations.is_empty();
+    has_any.then_some(Partition { name: String::new(), operations }).into_iter().collect()
+}
+
+/// The partitions in the order of their first operations; `None` if the model does not answer.
+pub(super) fn split(history: &History, model: &mut dyn ExternalModel) -> Option<Vec<Partition>> {
+    let mut numbers: FxHashMap<String, usize> = FxHashMap::default();
+    // A union-find forest over the keys.
+    let mut parents: Vec<usize> = Vec::new();
+    let mut first_keys: Vec<Option<usize>> = Vec::new();
+    for batch in history.operations.chunks(BATCH) {
+        let texts: Vec<String> = batch.iter().map(|it| operation_json(history, it)).collect();
+        for keys in model.partition_keys(&texts).filter(|all| all.len() == batch.len())? {
+            let mut first = None;
+            for key in keys {
+                let number = *numbers.entry(key).or_insert_with(|| {
+                    parents.push(parents.len());
+                    parents.len() - 1
+                });
+                let joined = root(&mut parents, number);
+                parents[joined] = root(&mut parents, *first.get_or_insert(number));
+            }
+            first_keys.push(first);
+        }
+    }
+    let Some(first_keys) = first_keys.into_iter().collect::<Option<Vec<usize>>>() else {
+        return Some(whole(history));
+    };
+    let mut keys: Vec<(usize, String)> = numbers.into_iter().map(|(key, n)| (n, key)).collect();
+    keys.sort_unstable();
+    let mut index_of_root = vec![None; parents.len()];
+    let mut members: Vec<(Vec<String>, Vec<u32>)> = Vec::new();
+    let mut index_of = |members: &mut Vec<_>, key: usize| {
+        *index_of_root[root(&mut parents, key)].get_or_insert_with(|| {
+            members.push(Default::default());
+            members.len() - 1
+        })
+    };
+    for (operation, key) in (0..).zip(first_keys) {
+        let index = index_of(&mut members, key);
+        members[index].1.push(operation);
+    }
+    for (number, key) in keys {
+        let index = index_of(&mut members, number);
+        members[index].0.push(key);
+    }
+    let named = |(keys, operations): (Vec<String>, _)| Partition { name: name(&keys), operations };
+    Some(members.into_iter().map(named).collect())
+}
+
+fn root(parents: &mut [usize], mut key: usize) -> usize {
+    while parents[key] != key {
+        parents[key] = parents[parents[key]];
+        key = parents[key];
+    }
+    key
+}
+
+fn name(keys: &[String]) -> String {
+    let plain = |key: &String| {
+        Value::of_json(key).text().filter(|text| !text.is_empty()).unwrap_or_else(|| key.clone())
+    };
+    let more = (keys.len() > KEYS_NAMED_MAX).then(|| "…".to_owned());
+    keys.iter().take(KEYS_NAMED_MAX).map(plain).chain(more).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,290 @@
+//! Depth-first search for an order of one partition, for a nondeterministic model.
+//!
+//! As in the [general search](super::super::search), a configuration is the state and the set of
+//! linearized operations, and the required ones among them are stored as a 128-bit hash. The
+//! optional ones (of unknown outcome) are stored exactly: a configuration is skipped if another one
+//! with the same hash has used a subset of its optional operations, since that one can do all that
+//! it can. All optional steps from a configuration are recorded before any is followed, so that
+//! small subsets are known first.
+
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::super::pending::Pending;
+use super::super::problem::Problem;
+use super::super::search::number;
+use super::transitions::{INITIAL, Transitions};
+use crate::linearizability::budget::{Ended, Meter};
+
+/// Required operations that are asked about at once. Most often the first or second one fits.
+const LOOKAHEAD: usize = 4;
+
+/// Salts of the hashes of operations and of states.
+const OPERATIONS: u64 = 1;
+const STATES: u64 = 2;
+
+/// The end of a list of [`Link`]s.
+const END: u32 = u32::MAX;
+
+pub(super) enum SearchResult {
+    Order(Vec<Step>),
+    NoOrder(Progress),
+    Ended(Ended, Progress),
+}
+
+/// An operation, by its index in the history, and the state after it.
+#[derive(Clone, Copy)]
+pub(super) struct Step {
+    pub(super) operation: u32,
+    pub(super) state: u32,
+}
+
+/// The furthest point that any order has reached.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// An order of everything that returned before `next_due`.
+    pub(super) order: Vec<Step>,
+    /// The item that returns next and is not in `order`.
+    pub(super) next_due: Option<u32>,
+    /// The states of all orders that came this far.
+    pub(super) states: FxHashSet<u32>,
+}
+
+/// The indices of the operations that change the state in an order.
+pub(super) fn state_changes(order: &[Step]) -> impl Iterator<Item = usize> {
+    let before = std::iter::once(INITIAL).chain(order.iter().map(|step| step.state));
+    let changes = order.iter().zip(before).filter(|(step, before)| step.state != *before);
+    changes.map(|(step, _)| step.operation as usize)
+}
+
+/// Searches for an order. A required item for which `may_skip` holds takes effect within its
+/// interval or not at all.
+pub(super) fn search(
+    problem: &Problem<u32>,
+    may_skip: &dyn Fn(u32) -> bool,
+    transitions: &mut Transitions<'_>,
+    meter: &Meter<'_>,
+) -> SearchResult {
+    let mut search = Search {
+        problem,
+        may_skip,
+        transitions,
+        pending: Pending::of(problem),
+        candidates: Vec::new(),
+        frames: Vec::new(),
+        moves: Vec::new(),
+        hash: 0,
+        is_used: vec![false; problem.items.len()],
+        visited: FxHashMap::default(),
+        links: Vec::new(),
+        comparisons: 0,
+        progress: Progress::default(),
+        unchanged_steps: 0,
+    };
+    match search.run(meter) {
+        Ok(true) => SearchResult::Order(search.steps_from(0).collect()),
+        Ok(false) => SearchResult::NoOrder(search.progress),
+        Err(end) => SearchResult::Ended(end, search.progress),
+    }
+}
+
+/// An item to linearize, and the configuration after it.
+#[derive(Clone, Copy)]
+struct Move {
+    item: u32,
+    state: u32,
+    /// The list of the optional items that are used.
+    optional: u32,
+}
+
+/// A configuration on the current path.
+struct Frame {
+    reached_by: Move,
+    /// Where its untried moves begin in [`Search::moves`].
+    moves_start: usize,
+    /// How many of its candidates have been turned into moves.
+    expanded: usize,
+}
+
+/// A node of a linked list. Lists share their tails.
+struct Link {
+    value: u32,
+    next: u32,
+}
+
+struct Search<'a, 'm> {
+    problem: &'a Problem<u32>,
+    may_skip: &'a dyn Fn(u32) -> bool,
+    transitions: &'a mut Transitions<'m>,
+    pending: Pending,
+    candidates: Vec<u32>,
+    /// The first one is the initial configuration.
+    frames: Vec<Frame>,
+    moves: Vec<Move>,
+    /// Of the required items on the current path.
+    hash: u128,
+    /// Which optional items are on the current path.
+    is_used: Vec<bool>,
+    /// For the hash of required items and state, the list of its lists of optional items.
+    visited: FxHashMap<u128, u32>,
+    links: Vec<Link>,
+    comparisons: u64,
+    progress: Progress,
+    /// How many steps of `progress.order` are still those of the current path.
+    unchanged_steps: usize,
+}
+
+impl Search<'_, '_> {
+    /// Whether there is an order. If so, it is the current path.
+    fn run(&mut self, meter: &Meter<'_>) -> Result<bool, Ended> {
+        let start = Move { item: END, state: INITIAL, optional: END };
+        self.visit(self.hash, start);
+        self.frames.push(Frame { reached_by: start, moves_start: 0, expanded: 0 });
+        while let Some(frame) = self.frames.last() {
+            if self.pending.is_done() {
+                return Ok(true);
+            }
+            let has_moves = self.moves.len() > frame.moves_start;
+            if let Some(next) = self.moves.pop_if(|_| has_moves) {
+                self.follow(next);
+            } else if !self.expand(meter)? {
+                self.backtrack();
+            }
+            meter.hold(self.bytes())?;
+            meter.spend(std::mem::take(&mut self.comparisons))?;
+        }
+        Ok(false)
+    }
+
+    /// Turns more candidates of the current configuration into moves; false if none is left.
+    fn expand(&mut self, meter: &Meter<'_>) -> Result<bool, Ended> {
+        let depth = self.frames.len() - 1;
+        let Frame { reached_by: here, expanded, .. } = self.frames[depth];
+        let due = self.pending.candidates(&mut self.candidates);
+        self.comparisons += self.candidates.len() as u64;
+        if let Some(due) = due.filter(|_| expanded == 0) {
+            self.record_progress(due, here.state);
+            if (self.may_skip)(due) {
+                self.moves.push(Move { item: due, ..here });
+            }
+        }
+        // Required candidates come first.
+        let rest = &self.candidates[expanded..];
+        let required = rest.iter().take(LOOKAHEAD).filter(|&&item| self.is_required(item)).count();
+        let batch = if required > 0 { &rest[..required] } else { rest }.to_vec();
+        self.frames[depth].expanded += batch.len();
+        let problem = self.problem;
+        self.transitions.fetch(here.state, batch.iter().map(|&item| *problem.op(item)), meter)?;
+        for &item in batch.iter().rev() {
+            let states = self.transitions.successors(here.state, *problem.op(item)).to_vec();
+            for state in states.into_iter().rev() {
+                if required > 0 {
+                    self.moves.push(Move { item, state, ..here });
+                } else if state != here.state {
+                    self.add_optional_move(item, state, here.optional);
+                }
+            }
+        }
+        Ok(!batch.is_empty())
+    }
+
+    fn add_optional_move(&mut self, item: u32, state: u32, used_before: u32) {
+        let next = Move { item, state, optional: self.link(item, used_before) };
+        self.is_used[item as usize] = true;
+        if self.visit(self.hash, next) {
+            self.moves.push(next);
+        } else {
+            self.links.pop();
+        }
+        self.is_used[item as usize] = false;
+    }
+
+    fn follow(&mut self, next: Move) {
+        if self.is_required(next.item) {
+            let hash = self.hash.wrapping_add(number(OPERATIONS, next.item.into()));
+            if !self.visit(hash, next) {
+                return;
+            }
+            self.hash = hash;
+        } else {
+            self.is_used[next.item as usize] = true;
+        }
+        self.pending.place(next.item);
+        self.frames.push(Frame { reached_by: next, moves_start: self.moves.len(), expanded: 0 });
+    }
+
+    fn backtrack(&mut self) {
+        let Some(frame) = self.frames.pop().filter(|_| !self.frames.is_empty()) else { return };
+        let item = frame.reached_by.item;
+        self.unchanged_steps = self.unchanged_steps.min(self.frames.len() - 1);
+        self.pending.put_back(item);
+        if self.is_required(item) {
+            self.hash = self.hash.wrapping_sub(number(OPERATIONS, item.into()));
+        } else {
+            self.is_used[item as usize] = false;
+        }
+    }
+
+    /// Records the configuration after a move, whose optional items are those of `is_used`; false
+    /// if it is dominated by one that was recorded before.
+    fn visit(&mut self, required_hash: u128, reached_by: Move) -> bool {
+        let hash = required_hash.wrapping_add(number(STATES, reached_by.state.into()));
+        let earlier = self.visited.get(&hash).copied().unwrap_or(END);
+        let is_dominated = list(&self.links, earlier).any(|optional| {
+            list(&self.links, optional).all(|item| {
+                self.comparisons += 1;
+                self.is_used[item as usize]
+            })
+        });
+        if !is_dominated {
+            let head = self.link(reached_by.optional, earlier);
+            self.visited.insert(hash, head);
+        }
+        !is_dominated
+    }
+
+    fn record_progress(&mut self, due: u32, state: u32) {
+        let position = |item| self.pending.return_place(item);
+        if self.progress.next_due.is_none_or(|best| position(due) > position(best)) {
+            let mut order = std::mem::take(&mut self.progress.order);
+            order.truncate(self.unchanged_steps);
+            order.extend(self.steps_from(self.unchanged_steps));
+            self.unchanged_steps = order.len();
+            self.progress = Progress { order, next_due: Some(due), states: FxHashSet::default() };
+        }
+        if self.progress.next_due == Some(due) {
+            self.progress.states.insert(state);
+        }
+    }
+
+    /// The current path without its first steps.
+    fn steps_from(&self, skipped: usize) -> impl Iterator<Item = Step> {
+        self.frames[1 + skipped..].iter().map(|frame| Step {
+            operation: *self.problem.op(frame.reached_by.item),
+            state: frame.reached_by.state,
+        })
+    }
+
+    fn link(&mut self, value: u32, next: u32) -> u32 {
+        self.links.push(Link { value, next });
+        (self.links.len() - 1) as u32
+    }
+
+    fn is_required(&self, item: u32) -> bool {
+        self.problem.items[item as usize].is_required()
+    }
+
+    fn bytes(&self) -> usize {
+        // While the table grows, it exists in its old size and in twice that size.
+        3 * self.visited.capacity() * size_of::<(u128, u32)>()
+            + self.links.capacity() * size_of::<Link>()
+            + self.frames.capacity() * size_of::<Frame>()
+            + self.moves.capacity() * size_of::<Move>()
+            + self.pending.bytes() as usize
+            + self.transitions.bytes()
+    }
+}
+
+fn list(links: &[Link], head: u32) -> impl Iterator<Item = u32> {
+    let first = links.get(head as usize);
+    std::iter::successors(first, |link| links.get(link.next as usize)).map(|link| link.value)
+}

@@ -1,0 +1,106 @@
+//! The cache of an external model's steps within one partition. States are numbered.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use rustc_hash::FxHashMap;
+
+use crate::history::History;
+use crate::linearizability::budget::{Ended, Meter};
+use crate::model::{ExternalModel, operation_json};
+
+/// The number of the initial state.
+pub(super) const INITIAL: u32 = 0;
+
+/// Most operations in one question to the model.
+const BATCH_MAX: usize = 64;
+
+/// A step that the model computes counts as so many configurations.
+const STEP_COST: u64 = 4;
+
+/// Bytes of an entry in a hash table, with the room that the table needs to grow.
+const ENTRY_BYTES: usize = 64;
+
+pub(super) struct Transitions<'a> {
+    history: &'a History,
+    model: &'a mut dyn ExternalModel,
+    states: Vec<Rc<str>>,
+    numbers: FxHashMap<Rc<str>, u32>,
+    /// For a state and the index of an operation, its part of `successors`.
+    known: FxHashMap<(u32, u32), Range<usize>>,
+    successors: Vec<u32>,
+    state_bytes: usize,
+}
+
+impl<'a> Transitions<'a> {
+    pub(super) fn new(
+        history: &'a History,
+        model: &'a mut dyn ExternalModel,
+        initial: &str,
+    ) -> Transitions<'a> {
+        let mut transitions = Transitions {
+            history,
+            model,
+            states: Vec::new(),
+            numbers: FxHashMap::default(),
+            known: FxHashMap::default(),
+            successors: Vec::new(),
+            state_bytes: 0,
+        };
+        transitions.number(initial);
+        transitions
+    }
+
+    /// Asks the model about those of the operations whose steps from `state` are not cached yet.
+    pub(super) fn fetch(
+        &mut self,
+        state: u32,
+        operations: impl Iterator<Item = u32>,
+        meter: &Meter<'_>,
+    ) -> Result<(), Ended> {
+        let missing: Vec<u32> =
+            operations.filter(|&operation| !self.known.contains_key(&(state, operation))).collect();
+        for batch in missing.chunks(BATCH_MAX) {
+            let history = self.history;
+            let json = |&index: &u32| operation_json(history, &history.operations[index as usize]);
+            let texts: Vec<String> = batch.iter().map(json).collect();
+            let answers = self.model.next_states(&self.states[state as usize], &texts);
+            let answers = answers.filter(|all| all.len() == batch.len()).ok_or(Ended::Stopped)?;
+            for (&operation, states) in batch.iter().zip(answers) {
+                let start = self.successors.len();
+                for state in states {
+                    let number = self.number(&state);
+                    self.successors.push(number);
+                }
+                self.known.insert((state, operation), start..self.successors.len());
+            }
+            meter.take(STEP_COST * batch.len() as u64);
+            meter.hold(self.bytes())?;
+        }
+        Ok(())
+    }
+
+    /// The states after a step that was fetched.
+    pub(super) fn successors(&self, state: u32, operation: u32) -> &[u32] {
+        &self.successors[self.known[&(state, operation)].clone()]
+    }
+
+    pub(super) fn text(&self, state: u32) -> &str {
+        &self.states[state as usize]
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.state_bytes + self.known.len() * ENTRY_BYTES + self.successors.capacity() * 4
+    }
+
+    fn number(&mut self, state: &str) -> u32 {
+        if let Some(&number) = self.numbers.get(state) {
+            return number;
+        }
+        let (state, number) = (Rc::<str>::from(state), self.states.len() as u32);
+        self.state_bytes += state.len() + 2 * ENTRY_BYTES;
+        self.states.push(state.clone());
+        self.numbers.insert(state, number);
+        number
+    }
+}

@@ -1,0 +1,144 @@
+//! The witness for an external model. Squall does not know which fields matter to it, so operations
+//! are shown with all of them.
+
+use std::collections::BTreeMap;
+
+use super::model::of_general;
+use super::{Heart, SHOWN_CHARS_MAX, Witness, show};
+use crate::escape::visible;
+use crate::history::History;
+use crate::history::operation::{Operation, Outcome};
+use crate::linearizability::general::Counterexample;
+use crate::model::{file_fields, members};
+use crate::seconds::digits_of;
+use crate::sorting::LightSort as _;
+
+/// Longest state in a sentence, in characters.
+const STATE_CHARS_MAX: usize = 120;
+
+/// Operations from which it is learned which fields repeat the columns of the table.
+const SAMPLE: usize = 200;
+
+/// Fields of two-line formats that the columns of the table always cover.
+const BOOKKEEPING: [&str; 3] = ["type", "time", "index"];
+
+impl Witness {
+    pub(crate) fn of_external(history: &History, found: &Counterexample) -> Witness {
+        let mut operations: Vec<_> =
+            found.operations.iter().map(|&index| of_general(history, index, None)).collect();
+        operations.light_sort_by_key(|operation| (operation.invoked_ns, operation.invoke_line));
+        let times = operations.iter().flat_map(|it| [Some(it.invoked_ns), it.returned_ns]);
+        let digits = digits_of(&times.flatten().collect::<Vec<u64>>());
+        show(history, &mut operations, digits);
+        let sources = member_sources(history);
+        let describe = |&index: &usize| {
+            let operation = &history.operations[index];
+            (operation.invoke_line(), description(history, operation, &sources))
+        };
+        let descriptions: BTreeMap<u64, String> = found.operations.iter().map(describe).collect();
+        let line = history.operations[found.stuck].invoke_line();
+        let name = Some(found.partition.clone()).filter(|name| !name.is_empty());
+        Witness {
+            key: None,
+            subject: Some((if name.is_some() { "partition" } else { "history" }, name)),
+            breach: None,
+            heart: Some(Heart { line, words: "illegal in the model".to_owned(), gap: None }),
+            sentence: format!(
+                "the model allows no order that includes `{}` on line {line}",
+                descriptions[&line]
+            ),
+            because: [Some(refused_states(found)), extent(found)].into_iter().flatten().collect(),
+            operations,
+            digits,
+            clock_error_ns: history.clock_error_ns(),
+            numbered: Vec::new(),
+            spellings: Vec::new(),
+            seeks: Vec::new(),
+            descriptions,
+        }
+    }
+
+    /// The operation of this witness that was invoked on `line`, with all its fields, if an
+    /// [`ExternalModel`](crate::model::ExternalModel) has judged it. Control characters are escaped.
+    pub fn description(&self, line: u64) -> Option<&str> {
+        self.descriptions.get(&line).map(String::as_str)
+    }
+}
+
+fn refused_states(found: &Counterexample) -> String {
+    let states: Vec<String> = found.states.iter().map(|it| visible(it, STATE_CHARS_MAX)).collect();
+    let which = match found.state_count {
+        1 => "the state".to_owned(),
+        count if count == states.len() => format!("each of {count} states:"),
+        count => format!("each of {count} states, such as"),
+    };
+    format!(
+        "it is illegal after every legal order of what returned before it, that is in {which} {}",
+        states.join(", ")
+    )
+}
+
+/// What the contradiction depends on beside the operations that are shown.
+fn extent(found: &Counterexample) -> Option<String> {
+    match (found.assumed, found.operations.len()) {
+        (0, 1) => None,
+        (0, _) => Some(
+            "the operations below cannot all have happened, whichever of the others took effect"
+                .to_owned(),
+        ),
+        (1, _) => Some("this also relies on the first operation to return".to_owned()),
+        (count, _) => Some(format!("this also relies on the first {count} operations to return")),
+    }
+}
+
+/// For each member of an operation, the field that most often has its value.
+fn member_sources(history: &History) -> BTreeMap<&'static str, &str> {
+    let mut counts: BTreeMap<&'static str, BTreeMap<&str, usize>> = BTreeMap::new();
+    for operation in history.operations.iter().take(SAMPLE) {
+        let (fields, _) = file_fields(history, operation);
+        for (member, json) in members(history, operation) {
+            for (name, _) in fields.iter().filter(|field| is_same(&field.1, &json)) {
+                *counts.entry(member).or_default().entry(name).or_default() += 1;
+            }
+        }
+    }
+    let likeliest = |(member, counts): (_, BTreeMap<_, usize>)| {
+        Some((member, counts.into_iter().max_by_key(|&(_, count)| count)?.0))
+    };
+    counts.into_iter().filter_map(likeliest).collect()
+}
+
+/// Whether a field has a member's value. Keys are strings, also where the file has numbers.
+fn is_same(field: &str, member: &str) -> bool {
+    let parsed = |json| serde_json::from_str::<serde_json::Value>(json).ok();
+    member != "null" && (field == member.trim_matches('"') || parsed(field) == parsed(member))
+}
+
+/// `put a "new" -> true if_match="e1"`: function, key, input, output, and the fields that repeat
+/// none of the members.
+fn description(history: &History, operation: &Operation, sources: &BTreeMap<&str, &str>) -> String {
+    let short = |text: &str| visible(text, SHOWN_CHARS_MAX);
+    let members = members(history, operation);
+    let mut words = vec![short(history.function(operation))];
+    words.extend(history.key(operation).map(short));
+    let input = history.shown_value(operation.argument);
+    words.extend((input != "null").then(|| short(&input)));
+    let output = operation.observed().filter(|_| operation.outcome != Outcome::Unknown);
+    if let Some(output) = output.map(|value| history.shown_value(value))
+        && (input == "null" || output != input && output != "null")
+    {
+        words.push(format!("-> {}", short(&output)));
+    }
+    for (name, json) in file_fields(history, operation).0 {
+        let repeats = |(member, value): &(&str, String)| {
+            *member != "_error"
+                && sources.get(member) == Some(&name)
+                && (json == *value || is_same(&json, value))
+        };
+        if !BOOKKEEPING.contains(&name) && !members.iter().any(repeats) {
+            words.push(format!("{}={}", short(name), short(&json)));
+        }
+    }
+    words.extend((operation.outcome == Outcome::Fail).then(|| "(failed)".to_owned()));
+    words.join(" ")
+}

@@ -1,0 +1,157 @@
+//! A model that lives outside the checker, such as a user's program, and the JSON form in which it
+//! receives operations.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use crate::history::History;
+use crate::history::operation::{Operation, Outcome, UNSAID};
+
+/// A sequential specification whose states and operations are JSON texts. It may be
+/// nondeterministic, and it is asked in batches, because each call may be expensive.
+///
+/// `docs/models.md` describes the operations. States and partition keys are compared as texts.
+/// A method returns `None` if the model cannot answer any more; whatever is undecided by then is
+/// unknown.
+pub trait ExternalModel {
+    /// The state of every partition before any operation.
+    fn initial_state(&mut self) -> Option<String>;
+
+    /// For each operation, the keys of the partitions that it touches. Partitions that share an
+    /// operation are checked as one. An operation without any key touches all of them.
+    fn partition_keys(&mut self, operations: &[String]) -> Option<Vec<Vec<String>>>;
+
+    /// For each operation, the states that are possible after it has taken effect in `state`. None
+    /// means that it is illegal there.
+    fn next_states(&mut self, state: &str, operations: &[String]) -> Option<Vec<Vec<String>>>;
+}
+
+/// What Squall has understood of an operation, as names and JSON texts. The names begin with an
+/// underscore, so that they do not collide with the fields of the file.
+pub(crate) fn members(history: &History, operation: &Operation) -> [(&'static str, String); 9] {
+    let text = |text: Option<&str>| serde_json::Value::from(text).to_string();
+    let or_null = |json: Option<String>| json.unwrap_or_else(|| "null".to_owned());
+    let time = |time_ns| history.moments.recorded_ns(time_ns).to_string();
+    let outcome = match operation.outcome {
+        Outcome::Ok => "ok",
+        Outcome::Fail => "fail",
+        Outcome::Unknown => "unknown",
+    };
+    let is_known = operation.outcome != Outcome::Unknown;
+    let output = operation.observed().filter(|_| is_known);
+    let process = match history.process_names.get(&operation.process) {
+        // A numbered client that goes on after an unknown outcome has its number as a name.
+        Some(name) => name.parse::<u64>().map_or_else(|_| text(Some(name)), |it| it.to_string()),
+        None => operation.process.to_string(),
+    };
+    [
+        ("_f", text(Some(history.function(operation)))),
+        ("_key", text(history.key(operation))),
+        ("_input", history.shown_value(operation.argument).into_owned()),
+        ("_output", or_null(output.map(|value| history.shown_value(value)).map(Cow::into_owned))),
+        ("_outcome", text(Some(outcome))),
+        ("_error", text(history.error_kind(operation).filter(|kind| *kind != UNSAID))),
+        ("_process", process),
+        ("_start", time(operation.invoked_ns)),
+        ("_end", or_null(operation.returned_ns().filter(|_| is_known).map(time))),
+    ]
+}
+
+/// Names with JSON texts.
+pub(crate) type Fields<'a> = Vec<(&'a str, Cow<'a, str>)>;
+
+/// The fields of an operation's lines with their last values, and the invocation's values that the
+/// completion has replaced.
+pub(crate) fn file_fields<'a>(
+    history: &'a History,
+    operation: &Operation,
+) -> (Fields<'a>, Fields<'a>) {
+    let (mut fields, mut replaced) = (Fields::new(), Fields::new());
+    for (name, json) in history.extra_fields(operation) {
+        let json = history.shown_text(json);
+        match fields.iter_mut().find(|field| field.0 == name) {
+            Some(field) if field.1 != json => replaced.push(std::mem::replace(field, (name, json))),
+            Some(_) => {}
+            None => fields.push((name, json)),
+        }
+    }
+    (fields, replaced)
+}
+
+/// An operation as an [`ExternalModel`] receives it: one JSON object on one line.
+pub(crate) fn operation_json(history: &History, operation: &Operation) -> String {
+    let (mut fields, replaced) = file_fields(history, operation);
+    let mut own: Fields<'_> =
+        members(history, operation).into_iter().map(|(name, json)| (name, json.into())).collect();
+    // The readers of formats with fixed names keep only the fields that have no member.
+    let f = history.function(operation);
+    if !fields.iter().any(|(_, json)| json.trim_matches('"').trim_start_matches(':') == f) {
+        let mut native = native_fields(history, operation, &own);
+        native.retain(|field| fields.iter().all(|other| other.0 != field.0));
+        fields.extend(native);
+    }
+    own.push(("_invocation", object(&with_objects(replaced)).into()));
+    let mut fields = with_objects(fields);
+    fields.retain(|field| own.iter().all(|member| member.0 != field.0));
+    fields.extend(own);
+    // A value may span lines in the file. Within JSON a line break is always mere white space.
+    object(&fields).replace(['\n', '\r'], " ")
+}
+
+/// The fields that an operation has in Jepsen's histories and in Squall's own.
+fn native_fields<'a>(history: &History, operation: &Operation, members: &Fields<'a>) -> Fields<'a> {
+    let value = if operation.outcome == Outcome::Ok { "_output" } else { "_input" };
+    let member = |(name, member)| Some((name, members.iter().find(|it| it.0 == member)?.1.clone()));
+    let kind = match operation.outcome {
+        Outcome::Ok => r#""ok""#,
+        Outcome::Fail => r#""fail""#,
+        Outcome::Unknown => r#""info""#,
+    };
+    // The name of a key that is no plain string is its JSON text.
+    let key = history.key(operation).map(|name| {
+        let key = serde_json::from_str(name).unwrap_or_else(|_| serde_json::Value::from(name));
+        ("key", key.to_string().into())
+    });
+    let named = [("process", "_process"), ("f", "_f"), ("value", value), ("error", "_error")];
+    named.into_iter().filter_map(member).chain(key).chain([("type", kind.into())]).collect()
+}
+
+/// Readers name the fields of a nested object `input.key`. This adds the object `input` again. The
+/// names with dots stay, since the file may have had them.
+fn with_objects(mut fields: Fields<'_>) -> Fields<'_> {
+    let mut objects: BTreeMap<&str, Fields<'_>> = BTreeMap::new();
+    for (name, json) in &fields {
+        if let Some((outer, inner)) = name.split_once('.') {
+            objects.entry(outer).or_default().push((inner, json.clone()));
+        }
+    }
+    objects.retain(|outer, _| fields.iter().all(|field| field.0 != *outer));
+    fields.extend(objects.into_iter().map(|(outer, inner)| (outer, nested(inner, 1).into())));
+    fields
+}
+
+/// Most levels of objects that are put together again.
+const NESTING_MAX: usize = 16;
+
+/// The object that fields with dotted names came from.
+fn nested(fields: Fields<'_>, depth: usize) -> String {
+    let (mut plain, mut objects) = (Fields::new(), BTreeMap::<&str, Fields<'_>>::new());
+    for (name, json) in fields {
+        match name.split_once('.').filter(|_| depth < NESTING_MAX) {
+            Some((outer, inner)) => objects.entry(outer).or_default().push((inner, json)),
+            None => plain.push((name, json)),
+        }
+    }
+    plain.extend(objects.into_iter().map(|(name, inner)| (name, nested(inner, depth + 1).into())));
+    object(&plain)
+}
+
+fn object(fields: &Fields<'_>) -> String {
+    let mut text = String::from("{");
+    for (name, json) in fields {
+        let comma = if text.len() > 1 { "," } else { "" };
+        let _ = write!(text, "{comma}{}:{json}", serde_json::Value::from(*name));
+    }
+    text + "}"
+}

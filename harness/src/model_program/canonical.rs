@@ -1,0 +1,66 @@
+//! One text for all spellings of a state that differ in white space or in the order of keys.
+//!
+//! Numbers and strings keep their text, so the program gets back exactly what it has written:
+//! integers of any size, and `1.0` as a float.
+
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
+
+/// Most levels of lists and objects within each other.
+const DEPTH_MAX: usize = 128;
+
+/// The canonical text of a value, or why it has none.
+pub(super) fn canonical(value: &RawValue) -> Result<String, String> {
+    let mut text = String::with_capacity(value.get().len());
+    write(&mut text, value.get(), 0)?;
+    Ok(text)
+}
+
+fn write(text: &mut String, json: &str, depth: usize) -> Result<(), String> {
+    let unreadable = |error| format!("a value in it cannot be read ({error})");
+    match json.as_bytes().first() {
+        Some(b'[' | b'{') if depth == DEPTH_MAX => {
+            return Err(format!("a value may be nested at most {DEPTH_MAX} levels deep"));
+        }
+        Some(b'[') => {
+            let items: Vec<&RawValue> = serde_json::from_str(json).map_err(unreadable)?;
+            text.push('[');
+            for (index, item) in items.into_iter().enumerate() {
+                text.push_str(if index > 0 { "," } else { "" });
+                write(text, item.get(), depth + 1)?;
+            }
+            text.push(']');
+        }
+        Some(b'{') => {
+            let fields: BTreeMap<String, &RawValue> =
+                serde_json::from_str(json).map_err(unreadable)?;
+            text.push('{');
+            for (index, (name, value)) in fields.into_iter().enumerate() {
+                text.push_str(if index > 0 { "," } else { "" });
+                text.push_str(&serde_json::Value::from(name).to_string());
+                text.push(':');
+                write(text, value.get(), depth + 1)?;
+            }
+            text.push('}');
+        }
+        _ => text.push_str(json),
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_sorted_numbers_are_kept_and_depth_is_limited() {
+        let of = |json: &str| canonical(serde_json::from_str(json).unwrap());
+        let state =
+            r#" { "b": [2, {"y": 1.0, "x": "a, b"}], "a": 123456789012345678901234567890 }"#;
+        let expected = r#"{"a":123456789012345678901234567890,"b":[2,{"x":"a, b","y":1.0}]}"#;
+        assert_eq!(of(state).unwrap(), expected);
+        let nested = |depth| "[".repeat(depth) + &"]".repeat(depth);
+        assert!(of(&nested(DEPTH_MAX)).is_ok() && of(&nested(DEPTH_MAX + 1)).is_err());
+    }
+}

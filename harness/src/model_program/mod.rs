@@ -1,0 +1,177 @@
+//! `--model-program`: a user's program as the model of a history. This file has the protocol of
+//! docs/models.md.
+//!
+//! The checker cannot tell a program that failed from one that was stopped. So
+//! [`ModelProgram::finish`] must succeed before any verdict is shown.
+
+mod canonical;
+mod process;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::Result;
+use serde_json::value::RawValue;
+use squall_checker::escape::visible;
+use squall_checker::model::ExternalModel;
+
+use self::canonical::canonical;
+pub(crate) use self::process::Limits;
+use self::process::{Failure, Process};
+use crate::exit::usage;
+use crate::report::stdout;
+
+/// The protocol, for `squall check --help`.
+pub(crate) const HELP: &str = r#"A model program answers each line on its stdin with one line on its stdout (docs/models.md):
+  {"request":"init"}                        {"state":STATE}
+  {"request":"partition","op":OP}           {"partition":KEY}, or null as the KEY of all operations
+  {"request":"step","op":OP,"state":STATE}  {"states":[STATE,...]}; none means illegal
+OP has the fields of the file, and _f, _key, _input, _output, _outcome ("ok", "fail" or "unknown"),
+_error, _process, _start and _end."#;
+
+/// Most characters of a request or an answer in an error.
+const QUOTED_CHARS_MAX: usize = 1_000;
+
+/// The hint for an answer that breaks the protocol.
+const PROTOCOL: &str = "answer each request with one line of JSON on stdout, and print anything else to stderr; see docs/models.md";
+
+/// A running model program.
+pub(crate) struct ModelProgram<'a> {
+    command: &'a str,
+    process: Process<'a>,
+    /// Whether it gives partition keys, once it has been asked for one.
+    is_partitioned: Option<bool>,
+    /// Why it is not asked any more, and the request that it has not answered.
+    failure: Option<(Failure, String)>,
+}
+
+impl<'a> ModelProgram<'a> {
+    /// Starts a shell command.
+    pub(crate) fn start(command: &'a str, limits: Limits<'a>) -> Result<ModelProgram<'a>> {
+        let process = Process::start(command, limits).map_err(|error| {
+            usage(format!("cannot start the model program `{command}`: {error}"), "")
+        })?;
+        Ok(ModelProgram { command, process, is_partitioned: None, failure: None })
+    }
+
+    /// Ends the program and shows the end of its stderr.
+    ///
+    /// # Errors
+    /// If it has crashed, hung or broken the protocol.
+    pub(crate) fn finish(mut self) -> Result<()> {
+        let failure = self.failure.take().or_else(|| Some((self.process.close()?, String::new())));
+        for line in self.process.kill() {
+            stdout::note(&format!("stderr of the model program: {line}"));
+        }
+        let Some((failure, request)) = failure else { return Ok(()) };
+        let quoted = |text: &str| visible(text.trim_end(), QUOTED_CHARS_MAX);
+        let (what, hint) = match failure {
+            Failure::Stopped => return Ok(()),
+            Failure::Exited(Some(status)) if matches!(status.code(), Some(126 | 127)) => {
+                (format!("could not be started ({status})"), "check the command in a shell")
+            }
+            Failure::Exited(status) => {
+                let how = status.map_or("closed its stdout".into(), |it| format!("ended ({it})"));
+                let hint = "it must answer requests until its stdin ends; see docs/models.md";
+                (format!("{how} without an answer"), hint)
+            }
+            Failure::Silent(time) => (
+                format!("gave no answer within {}", seconds(time)),
+                "end each answer with a newline and flush stdout; if the program is only slow, raise `--model-timeout` and `--budget`",
+            ),
+            Failure::LongLine => {
+                (format!("printed a line of more than {} MiB", process::LINE_MAX >> 20), PROTOCOL)
+            }
+            Failure::Unread => ("answered without reading its input".to_owned(), PROTOCOL),
+            Failure::Surplus(text) => {
+                (format!("printed more lines than it got requests: `{}`", quoted(&text)), PROTOCOL)
+            }
+            Failure::Malformed { answer, why } => {
+                (format!("answered `{}`, but {why}", quoted(&answer)), PROTOCOL)
+            }
+            Failure::Io(error) => (format!("cannot be reached: {error}"), ""),
+        };
+        let request = match request.as_str() {
+            "" => String::new(),
+            request => format!("; the request was {}", quoted(request)),
+        };
+        Err(usage(format!("the model program `{}` {what}{request}", self.command), hint))
+    }
+
+    /// Sends requests. Each answer is an object of one field, whose name and value `parse` gets.
+    fn ask<T>(
+        &mut self,
+        requests: &[String],
+        mut parse: impl FnMut(&str, &RawValue) -> Result<T, String>,
+    ) -> Option<Vec<T>> {
+        if self.failure.is_some() {
+            return None;
+        }
+        let mut answers = Vec::with_capacity(requests.len());
+        let exchanged = self.process.exchange(requests, |line| {
+            let object: BTreeMap<String, &RawValue> = serde_json::from_slice(line)
+                .map_err(|error| format!("that is not a JSON object ({error})"))?;
+            let only = object.first_key_value().filter(|_| object.len() == 1);
+            let (name, value) = only.ok_or("an answer has exactly one field")?;
+            answers.push(parse(name, value)?);
+            Ok(())
+        });
+        let Err(failure) = exchanged else { return Some(answers) };
+        let request = requests.get(answers.len()).or(requests.last());
+        self.failure = Some((failure, request.cloned().unwrap_or_default()));
+        None
+    }
+}
+
+impl ExternalModel for ModelProgram<'_> {
+    fn initial_state(&mut self) -> Option<String> {
+        let parse = |name: &str, value: &RawValue| match name {
+            "state" => canonical(value),
+            _ => Err(r#"the answer to `init` is {"state": STATE}"#.to_owned()),
+        };
+        self.ask(&[r#"{"request":"init"}"#.to_owned()], parse)?.pop()
+    }
+
+    fn partition_keys(&mut self, operations: &[String]) -> Option<Vec<Vec<String>>> {
+        let request = |op| format!(r#"{{"request":"partition","op":{op}}}"#);
+        let mut is_partitioned = self.is_partitioned;
+        let parse = |name: &str, value: &RawValue| {
+            let keys = match name {
+                "partition" if value.get() == "null" => Some(Vec::new()),
+                "partition" => Some(vec![canonical(value)?]),
+                "partitions" => list(value)?.filter(|keys| !keys.is_empty()),
+                _ => None,
+            };
+            let keys = keys.ok_or(
+                r#"the answer to `partition` is {"partition": KEY}, {"partitions": [KEY, …]} or {"partition": null}"#,
+            )?;
+            // Neither guess is safe: that such an operation touches all keys, or none.
+            if *is_partitioned.get_or_insert(!keys.is_empty()) == keys.is_empty() {
+                return Err("the partition must be null for all operations or for none".to_owned());
+            }
+            Ok(keys)
+        };
+        let keys = self.ask(&operations.iter().map(request).collect::<Vec<_>>(), parse);
+        self.is_partitioned = is_partitioned;
+        keys
+    }
+
+    fn next_states(&mut self, state: &str, operations: &[String]) -> Option<Vec<Vec<String>>> {
+        let request = |op| format!(r#"{{"request":"step","op":{op},"state":{state}}}"#);
+        let parse = |name: &str, value: &RawValue| {
+            let states = if name == "states" { list(value)? } else { None };
+            states.ok_or_else(|| r#"the answer to `step` is {"states": [STATE, …]}"#.to_owned())
+        };
+        self.ask(&operations.iter().map(request).collect::<Vec<_>>(), parse)
+    }
+}
+
+/// The canonical items of a list; `None` for any other value.
+fn list(value: &RawValue) -> Result<Option<Vec<String>>, String> {
+    let items: Option<Vec<&RawValue>> = serde_json::from_str(value.get()).ok();
+    items.map(|items| items.into_iter().map(canonical).collect()).transpose()
+}
+
+fn seconds(time: Duration) -> String {
+    format!("{} s", time.as_secs_f64())
+}

@@ -1,0 +1,293 @@
+//! `squall check --model-program`: the examples of the manual, and programs that misbehave.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::common::{Said, Squall, exit_code, finish, interrupt, require_python};
+
+const MANUAL: &str = include_str!("../../../docs/models.md");
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/models");
+
+const BOTH_WIN: &str = r#"{"client":1,"start":100,"end":150,"op":"put","key":"a","value":"a","etag":"e1","status":200}
+{"client":2,"start":200,"end":400,"op":"put","key":"a","value":"b","if_match":"e1","etag":"e2","status":200}
+{"client":3,"start":210,"end":410,"op":"put","key":"a","value":"c","if_match":"e1","etag":"e3","status":200}
+"#;
+
+const CREATED_TWICE: &str = r#"{"client":1,"start":100,"end":150,"op":"put","key":"a","value":"a","if_none_match":"*","status":200}
+{"client":2,"start":200,"end":250,"op":"put","key":"a","value":"b","if_none_match":"*","status":200}
+"#;
+
+const EXPIRES: &str = r#"{"client":1,"start":1000000000,"end":1001000000,"op":"put","key":"s","value":"a","ttl":1}
+{"client":2,"start":1200000000,"end":1201000000,"op":"get","key":"s","value":"a"}
+{"client":3,"start":3000000000,"end":3001000000,"op":"get","key":"s","value":null}
+"#;
+
+const SCAN_MISSES: &str = r#"{"client":1,"start":100,"end":150,"op":"put","key":"a","value":1}
+{"client":2,"start":200,"end":250,"op":"put","key":"b","value":2}
+{"client":1,"start":400,"end":450,"op":"scan","key":"a","end_key":"z","value":[["a",1]]}
+"#;
+
+const REFUSED_CAS: &str = r#"{"time":1,"type":"invoke","process":0,"f":"write","key":"k","value":1}
+{"time":2,"type":"ok","process":0,"f":"write","key":"k","value":1}
+{"time":3,"type":"invoke","process":0,"f":"cas","key":"k","value":[1,2]}
+{"time":4,"type":"fail","process":0,"f":"cas","key":"k","value":[1,2],"error":{"kind":"mismatch"}}
+"#;
+
+/// A model in the shell, which answers each `step` by this command.
+fn shell_model(step: &str) -> String {
+    format!(
+        r#"while read -r line; do case $line in
+*'"init"'*) echo '{{"state":0}}';;
+*'"partition"'*) echo '{{"partition":null}}';;
+*) {step};;
+esac; done"#
+    )
+}
+
+const ALLOW: &str = r#"echo '{"states":[0]}'"#;
+
+fn with_history(history: &str) -> Squall {
+    let squall = Squall::new();
+    fs::write(squall.folder().join("h.jsonl"), history).expect("the history can be saved");
+    squall
+}
+
+fn check(squall: &Squall, program: &str, options: &[&str]) -> Said {
+    squall.run(&[&["check", "h.jsonl", "--model-program", program], options].concat())
+}
+
+fn example(name: &str) -> String {
+    require_python();
+    format!("python3 '{EXAMPLES}/{name}.py'")
+}
+
+fn assert_says(said: &Said, code: i32, words: &[&str]) {
+    assert_eq!(exit_code(said), code, "{}", said.text());
+    for word in words {
+        assert!(said.text().contains(word), "no `{word}` in {}", said.text());
+    }
+}
+
+#[test]
+fn the_examples_are_short_and_the_manual_shows_them_as_they_are() {
+    let files = fs::read_dir(EXAMPLES).unwrap().flatten();
+    let programs: Vec<String> = files.filter_map(|it| fs::read_to_string(it.path()).ok()).collect();
+    assert!(programs.iter().all(|program| program.lines().count() <= 30));
+    let is_shown = |program: &&String| MANUAL.contains(&format!("```python\n{program}```"));
+    assert_eq!(programs.iter().filter(is_shown).count(), MANUAL.matches("```python").count());
+}
+
+#[test]
+fn the_examples_tell_valid_from_invalid() {
+    let loses = BOTH_WIN.replace(r#""etag":"e3","status":200"#, r#""status":412"#);
+    for (name, history, code) in [
+        ("etags", BOTH_WIN, 1),
+        ("etags", &loses, 0),
+        (
+            "etags",
+            &loses.replace(r#""if_match":"e1","etag":"e2","status":200"#, r#""status":503"#),
+            0,
+        ),
+        (
+            "etags",
+            &loses.replace(r#""if_match":"e1","etag":"e2","status":200"#, r#""status":404"#),
+            1,
+        ),
+        ("etags", &loses.replace(r#""start":200,"end":400"#, r#""start":500,"end":600"#), 1),
+        ("etags", CREATED_TWICE, 1),
+        ("expiry", EXPIRES, 0),
+        ("expiry", &EXPIRES.replace(r#""ttl":1"#, r#""ttl":5"#), 1),
+        ("scans", SCAN_MISSES, 1),
+        ("scans", &SCAN_MISSES.replace(r#""z""#, r#""b""#), 0),
+        ("register", REFUSED_CAS, 1),
+        ("register", &REFUSED_CAS.replace("mismatch", "unavailable"), 0),
+    ] {
+        assert_says(&check(&with_history(history), &example(name), &[]), code, &[]);
+    }
+}
+
+#[test]
+fn witness_picture_and_report_show_the_fields_of_the_file() {
+    let squall = with_history(BOTH_WIN);
+    let said = check(&squall, &example("etags"), &["--picture", "p.svg", "--report", "r.json"]);
+    let put = r#"put a "c" if_match="e1" etag="e3" status=200"#;
+    let hint = "squall check h.jsonl --model-program 'python3 ";
+    assert_says(&said, 1, &["partition `a`", "witness: 2 operations", put, r#"["b","e2"]"#, hint]);
+    let read = |name| fs::read_to_string(squall.folder().join(name)).unwrap();
+    assert!(read("p.svg").contains("if_match"));
+    let report: Value = serde_json::from_str(&read("r.json")).unwrap();
+    assert_eq!(report["violations"].as_array().map(Vec::len), Some(1), "{report}");
+    assert_eq!(report["violations"][0]["line"], 3);
+}
+
+#[test]
+fn the_program_gets_the_fields_that_the_manual_names() {
+    let squall = with_history(BOTH_WIN);
+    let said = check(&squall, &format!("tee requests | {}", shell_model(ALLOW)), &[]);
+    assert_says(&said, 0, &["VALID"]);
+    let requests = fs::read_to_string(squall.folder().join("requests")).unwrap();
+    let request: Value = serde_json::from_str(requests.lines().nth(2).unwrap()).unwrap();
+    let (op, line) = (&request["op"], BOTH_WIN.lines().nth(1).unwrap());
+    for (name, value) in serde_json::from_str::<Value>(line).unwrap().as_object().unwrap() {
+        assert_eq!(&op[name], value, "{op}");
+    }
+    for name in op.as_object().unwrap().keys().filter(|name| name.starts_with('_')) {
+        assert!(MANUAL.contains(&format!("`{name}`")), "{name}");
+    }
+    let members = ["_f", "_key", "_input", "_outcome", "_start", "_end"].map(|name| &op[name]);
+    assert_eq!(json!(members), json!(["put", "a", "b", "ok", 200, 400]));
+}
+
+#[test]
+fn a_model_sees_the_same_names_in_edn_and_values_are_not_split() {
+    let squall = with_history(
+        "{:process 0, :type :invoke, :f :read, :value [1 nil], :ttl 5}
+{:process 0, :type :ok, :f :read, :value [1 2]}",
+    );
+    assert_says(&check(&squall, &format!("tee requests | {}", shell_model(ALLOW)), &[]), 0, &[]);
+    let requests = fs::read_to_string(squall.folder().join("requests")).unwrap();
+    let request: Value = serde_json::from_str(requests.lines().nth(1).unwrap()).unwrap();
+    let fields = ["f", "value", "ttl", "_key", "_input"].map(|name| &request["op"][name]);
+    assert_eq!(json!(fields), json!(["read", [1, 2], 5, null, [1, null]]));
+}
+
+#[test]
+fn an_error_that_was_taken_for_an_unknown_outcome_is_named_with_its_option() {
+    let squall = with_history(
+        r#"{"client":1,"start":1,"end":2,"op":"push","item":5}
+{"client":1,"start":3,"end":4,"op":"pop","error":"empty"}"#,
+    );
+    let step = format!(r#"case $line in *empty*) echo '{{"states":[]}}';; *) {ALLOW};; esac"#);
+    assert_says(&check(&squall, &shell_model(&step), &[]), 0, &["`empty`", "--fields fail=ERROR"]);
+    assert_says(
+        &check(&squall, &shell_model(&step), &["--fields", "fail=empty"]),
+        1,
+        &["(failed)"],
+    );
+}
+
+#[test]
+fn a_program_that_fails_gives_an_error_and_no_verdict() {
+    let squall = with_history(BOTH_WIN);
+    let init = r#"the request was {"request":"init"}"#;
+    let step = r#"the request was {"request":"step","op":{"client":1"#;
+    let some_keys = shell_model(ALLOW)
+        .replace(r#"*'"partition"'*)"#, r#"*'"e3"'*) echo '{"partition":1}';; *'"partition"'*)"#);
+    for (program, words) in [
+        ("./missing".to_owned(), vec!["could not be started", "./missing", init]),
+        (shell_model("echo broken >&2; exit 3"), vec!["exit status: 3", ": broken", step]),
+        (shell_model("echo hello"), vec!["answered `hello`", "not a JSON object", step]),
+        (shell_model(r#"echo '{"states":0}'"#), vec!["the answer to `step` is", step]),
+        (shell_model(r#"echo '{"states":[],"x":1}'"#), vec!["exactly one field", step]),
+        (shell_model(&format!("{ALLOW}; {ALLOW}")), vec!["more lines than it got requests"]),
+        (shell_model(ALLOW) + "; echo bye", vec!["more lines than it got requests: `bye`"]),
+        ("cat".to_owned(), vec!["the answer to `init` is", init]),
+        ("yes".to_owned(), vec!["answered `y`", init]),
+        ("cat /dev/zero".to_owned(), vec!["a line of more than 16 MiB", init]),
+        (some_keys, vec!["null for all operations or for none"]),
+    ] {
+        let said = check(&squall, &program, &[]);
+        assert_says(&said, 254, &words);
+        assert_eq!(said.stdout, "", "{program}");
+    }
+}
+
+#[test]
+fn a_program_that_hangs_is_an_error_and_is_killed_with_its_children() {
+    let squall = with_history(BOTH_WIN);
+    for options in [&["--model-timeout", "200ms"][..], &["--model-timeout=900ms", "--budget=700ms"]]
+    {
+        let said = check(&squall, "sleep 600 & sleep 600", options);
+        assert_says(&said, 254, &["gave no answer within", "flush"]);
+        squall.wait_for("the program's end", || squall.processes().is_empty());
+    }
+}
+
+#[test]
+fn no_program_outlives_an_interrupted_or_killed_check() {
+    for is_killed in [false, true] {
+        let squall = with_history(BOTH_WIN);
+        let program = shell_model("sleep 600 & touch asked; sleep 600");
+        let mut child =
+            squall.spawn(&["check", "h.jsonl", "--model-program", &program, "--model-timeout=5m"]);
+        squall.wait_for("a step", || squall.folder().join("asked").exists());
+        if is_killed {
+            child.kill().unwrap();
+            finish(child);
+        } else {
+            interrupt(&child);
+            assert_says(&finish(child), 130, &["INTERRUPTED  unknown until then"]);
+        }
+        squall.wait_for("the program's end", || squall.processes().is_empty());
+    }
+}
+
+#[test]
+fn the_budget_ends_a_search_with_a_program_that_keeps_answering() {
+    let line = |client| format!(r#"{{"client":{client},"start":1,"end":9,"op":"do","value":1}}"#);
+    let mut lines: Vec<String> = (0..40).map(line).collect();
+    lines.push(r#"{"client":0,"start":10,"end":11,"op":"never","value":1}"#.to_owned());
+    let step = format!(r#"case $line in *never*) echo '{{"states":[]}}';; *) {ALLOW};; esac"#);
+    let said = check(&with_history(&lines.join("\n")), &shell_model(&step), &["--budget", "300ms"]);
+    assert_says(&said, 2, &["UNKNOWN", "the time budget of 300ms ended"]);
+}
+
+#[test]
+fn batches_larger_than_the_pipes_do_not_deadlock() {
+    require_python();
+    let value = "v".repeat(2_000);
+    let line = |n| format!(r#"{{"client":{n},"start":{n},"end":{n},"op":"do","value":"{value}"}}"#);
+    let program = r#"python3 -c '
+import json, sys
+for line in sys.stdin:
+    print(line, file=sys.stderr)
+    answers = {"init": {"state": 0}, "partition": {"partition": "k" * 2000}}
+    print(json.dumps(answers.get(json.loads(line)["request"], {"states": [0]})))'"#;
+    let history = (1..150).map(line).collect::<Vec<_>>().join("\n");
+    assert_says(&check(&with_history(&history), program, &[]), 0, &["stderr of the model program"]);
+}
+
+#[test]
+fn nothing_that_succeeded_is_vacuous_and_feeds_are_still_judged() {
+    let unknown = REFUSED_CAS.replace(r#""ok""#, r#""fail""#);
+    let said = check(&with_history(&unknown), &shell_model(ALLOW), &[]);
+    assert_says(&said, 3, &["no operation in this history succeeded"]);
+    let feed = r#"{"time":5,"type":"feed","process":"w0","f":"watch","prefix":"k"}
+{"time":6,"type":"feed","process":"w0","opened":{"revision":1}}
+{"time":7,"type":"feed","process":"w0","event":{"key":"k","value":1,"revision":3}}
+{"time":8,"type":"feed","process":"w0","event":{"key":"k","value":17,"revision":2}}
+"#;
+    let said = check(&with_history(&format!("{REFUSED_CAS}{feed}")), &shell_model(ALLOW), &[]);
+    assert_says(&said, 1, &["w0"]);
+    let said =
+        check(&with_history(REFUSED_CAS), &shell_model(r#"echo "{\"states\":[$((n+=1))]}""#), &[]);
+    assert_says(&said, 0, &["lets failed operations change the state, such as that on line 3"]);
+}
+
+#[test]
+fn options_of_built_in_models_are_refused() {
+    let squall = with_history(BOTH_WIN);
+    for option in
+        ["--model=kv", "--level=si", "--init=0", "--values=alike", "--proof=p", "--verify=p"]
+    {
+        assert_says(&check(&squall, "touch started", &[option]), 254, &["cannot be used with"]);
+    }
+    assert!(!squall.folder().join("started").exists());
+}
+
+#[test]
+#[ignore = "simulates a run"]
+fn a_run_is_checked_and_keeps_its_stored_verdict() {
+    let squall = Squall::new();
+    let words = "sim quorum --versions coordinator-local --faults none --time 2s --runs 1 --seed 7";
+    assert_says(&squall.run(&words.split(' ').collect::<Vec<_>>()), 1, &[]);
+    let stored =
+        |run: &Path| ["verdict.json", "report.html"].map(|it| fs::read(run.join(it)).unwrap());
+    let before = stored(&squall.latest());
+    let refuse = shell_model(r#"echo '{"states":[]}'"#);
+    let said = squall.run(&["check", "latest", "--model-program", &refuse]);
+    assert_says(&said, 1, &["the history is not linearizable"]);
+    assert!(stored(&squall.latest()) == before);
+}
