@@ -24,6 +24,23 @@ fn link_at_fixed_address() {
         .is_ok_and(|features| features.split(',').any(|feature| feature == "crt-static"));
     if is("CARGO_CFG_TARGET_OS", "linux") && is("CARGO_CFG_TARGET_ENV", "gnu") && !is_static {
         println!("cargo::rustc-link-arg-bins=-no-pie");
+        link_unwinder_statically();
+    }
+}
+
+/// Spares the loader `libgcc_s`, a twentieth of the time of a small check. Only where the system's
+/// own compiler links, and has the archive.
+fn link_unwinder_statically() {
+    if var("HOST") != var("TARGET") || var("RUSTC_LINKER").is_ok() {
+        return;
+    }
+    let Ok(found) = Command::new("cc").arg("-print-file-name=libgcc_eh.a").output() else { return };
+    let found = String::from_utf8_lossy(&found.stdout);
+    let archive = Path::new(found.trim());
+    if archive.is_absolute() && archive.is_file() {
+        for arg in ["-Wl,--whole-archive", found.trim(), "-Wl,--no-whole-archive"] {
+            println!("cargo::rustc-link-arg-bins={arg}");
+        }
     }
 }
 

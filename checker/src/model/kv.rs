@@ -71,8 +71,10 @@ impl Model for Kv {
     }
 
     fn touches(&self, call: &Call<'_>) -> Touches {
+        if call.f != "txn" {
+            return Touches::Key;
+        }
         match parts(&call.argument) {
-            _ if call.f != "txn" => Touches::Key,
             Ok(parts) => Touches::Keys(parts.into_iter().map(|part| part.key).collect()),
             Err(Foreign) => Touches::Any,
         }

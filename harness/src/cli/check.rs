@@ -1,6 +1,7 @@
 //! `squall check`: judges a saved history; also the last step of every run, so that both say the
 //! same.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -15,6 +16,7 @@ use super::interrupt::Interrupt;
 use super::{page, proof};
 use crate::exit::usage;
 use crate::judging::{read_traces, store_replay, what_served};
+use crate::memory;
 use crate::model_program::{self, ModelProgram};
 use crate::options::history_file::{self, Contents, HistoryArgs};
 use crate::options::judging::{Deadline, JudgeArgs};
@@ -54,6 +56,24 @@ pub(super) struct CheckArgs {
     history: HistoryArgs,
 }
 
+impl CheckArgs {
+    /// The arguments of `squall check FILE` without any option; `None` for any other command line.
+    /// Building clap's parser takes as long as judging a small history.
+    pub(super) fn without_options(words: &[OsString]) -> Option<CheckArgs> {
+        let [_, verb, input] = words else { return None };
+        let is_path = input.as_encoded_bytes().first().is_some_and(|first| *first != b'-');
+        (verb == "check" && is_path).then(|| CheckArgs {
+            input: input.into(),
+            out: "results".into(),
+            numbers: false,
+            wishes: Wishes::default(),
+            verify: None,
+            judging: JudgeArgs::default(),
+            history: HistoryArgs::default(),
+        })
+    }
+}
+
 /// Files that the user wants beside the answer.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct Wishes {
@@ -75,6 +95,7 @@ pub(super) struct Wishes {
 
 /// Judges what the user named.
 pub(super) fn check(args: &CheckArgs) -> Result<u8> {
+    memory::explain_refusals();
     args.judging.refuse_contradiction()?;
     let input = history_file::open(&args.input, &args.out)?;
     if args.verify.is_some() || args.wishes.proof.is_some() {
@@ -274,4 +295,24 @@ fn store_picture(path: &Path, report: &Report) -> Result<()> {
             "choose a file that you can write",
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::cli::{Cli, Verb};
+
+    #[test]
+    fn the_shortcut_for_a_plain_check_agrees_with_clap() {
+        let words = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
+        let plain = words("squall check h.jsonl");
+        let Verb::Check(parsed) = Cli::parse_from(&plain).verb else { panic!("no check") };
+        let shortcut = CheckArgs::without_options(&plain).unwrap();
+        assert_eq!(format!("{shortcut:?}"), format!("{:?}", *parsed));
+        for other in ["squall check -h", "squall check ", "squall check a b", "squall show a"] {
+            assert!(CheckArgs::without_options(&words(other)).is_none(), "{other}");
+        }
+    }
 }

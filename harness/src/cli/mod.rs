@@ -48,7 +48,6 @@ use crate::codec;
 use crate::doctor;
 use crate::exit;
 use crate::image;
-use crate::memory;
 use crate::release;
 use crate::report::stdout;
 use crate::sandbox::enter::Orders;
@@ -241,8 +240,11 @@ struct DoctorArgs {
 
 /// Parses the command line, does what it says and returns the exit code.
 pub fn main() -> ExitCode {
-    let words: Vec<String> =
-        std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+    let words: Vec<std::ffi::OsString> = std::env::args_os().collect();
+    if let Some(args) = check::CheckArgs::without_options(&words) {
+        return execute(|| check::check(&args));
+    }
+    let words: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let parsed = self::overview::grouped(Cli::command()).try_get_matches();
     let cli = match parsed.and_then(|typed| Cli::from_arg_matches(&typed)) {
         Ok(cli) => cli,
@@ -258,8 +260,12 @@ pub fn main() -> ExitCode {
     }
     image::announce_by(stdout::note);
     image::users::allow_restart();
-    let done = std::panic::catch_unwind(|| dispatch(cli.verb));
-    ExitCode::from(match done {
+    execute(|| dispatch(cli.verb))
+}
+
+/// Runs a command, and prints its error if it has one.
+fn execute(command: impl FnOnce() -> anyhow::Result<u8> + std::panic::UnwindSafe) -> ExitCode {
+    ExitCode::from(match std::panic::catch_unwind(command) {
         Ok(Ok(code)) => code,
         Ok(Err(error)) => {
             stdout::error(&error);
@@ -273,10 +279,7 @@ fn dispatch(verb: Verb) -> anyhow::Result<u8> {
     match verb {
         Verb::Run(args) => run::run(&args),
         Verb::Template(args) => init::init(&args),
-        Verb::Check(args) => {
-            memory::explain_refusals();
-            check::check(&args)
-        }
+        Verb::Check(args) => check::check(&args),
         Verb::Replay(args) => replay::replay(&args),
         Verb::Shrink(args) => shrink::shrink(&args),
         Verb::Bisect(args) => bisect::bisect(&args),

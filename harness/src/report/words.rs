@@ -135,6 +135,7 @@ pub(crate) fn broken(line: &str) -> String {
 /// `indent`. What stands between backticks is pasted, and stays whole.
 pub(crate) fn wrapped(text: &str, begin: &str, indent: &str) -> String {
     let mut lines = vec![begin.to_owned()];
+    let mut line_width = width(begin);
     let mut is_empty = true;
     let mut rest = text;
     while !rest.is_empty() {
@@ -148,11 +149,14 @@ pub(crate) fn wrapped(text: &str, begin: &str, indent: &str) -> String {
         let (word, after) = end.map_or((rest, ""), |end| (&rest[..end], &rest[end + 1..]));
         rest = after;
         let line = lines.last_mut().expect("there is always a line");
-        if is_empty || width(line) + 1 + width(word) <= *WIDTH {
-            line.push_str(if is_empty { "" } else { " " });
+        let (space, word_width) = (if is_empty { "" } else { " " }, width(word));
+        line_width += space.len() + word_width;
+        if is_empty || line_width <= *WIDTH {
+            line.push_str(space);
             line.push_str(word);
         } else {
             lines.push(format!("{indent}{word}"));
+            line_width = width(indent) + word_width;
         }
         is_empty = false;
     }
