@@ -59,6 +59,7 @@ pub(super) fn general(history: &History, operation: &Operation, seen: Option<&st
         ("dequeue" | "read" | "drain" | "generate", None) => f,
         ("contains", Some(seen)) => format!("{f} {} → {}", value(&asked), value(seen)),
         ("txn", seen) => format!("{f} {}", transaction(seen.unwrap_or(&asked))),
+        (_, Some(seen)) if asked == "null" => format!("{f} → {}", value(seen)),
         _ => format!("{f} {}", value(&asked)),
     };
     match operation.outcome {

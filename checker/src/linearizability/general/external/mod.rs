@@ -64,7 +64,8 @@ pub(crate) fn check_external(
     let Some(initial) = initial else { return check };
     let mut open: Vec<usize> = (0..partitions.len()).collect();
     let mut effort = FIRST_ROUND_PER_OPERATION;
-    while !open.is_empty() {
+    // A violation decides the verdict, so it is not worth waiting for hard partitions.
+    while !open.is_empty() && check.counterexample.is_none() {
         let is_alone = open.len() == 1;
         open.retain(|&index| {
             let partition = &partitions[index];

@@ -197,12 +197,14 @@ fn many_unknown_writes_do_not_multiply_the_search() {
 }
 
 #[test]
-fn a_hard_partition_ends_with_the_budget_and_hides_no_violation() {
+fn a_hard_partition_stays_unknown_and_hides_no_violation() {
     let mut calls: Vec<Call> = (0..30).map(|_| call(0, 9, |state| vec![state])).collect();
     calls.extend([read(10, 1), Call { keys: vec![1], ..read(20, 1) }]);
     let history = history_of(&calls);
     let usual = Budget::default();
-    for budget in [Budget { configurations: 20_000, ..usual }, Budget { bytes: 50_000, ..usual }] {
+    for budget in
+        [usual, Budget { configurations: 2_000, ..usual }, Budget { bytes: 50_000, ..usual }]
+    {
         let options = Options { budget, ..Options::default() };
         let check = check_external(&history, &mut Tables::default(), &options);
         let verdicts: Vec<Verdict> = check.results.iter().map(|it| it.answer.verdict()).collect();
