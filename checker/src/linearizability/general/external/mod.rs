@@ -14,7 +14,7 @@ mod transitions;
 pub(crate) use self::counterexample::Counterexample;
 use self::partitions::Partition;
 use self::search::{Progress, SearchResult, Step, search};
-use self::transitions::Transitions;
+use self::transitions::{INITIAL, Transitions};
 use super::problem::{Item, Problem, interval};
 use super::{Answer, Confirmed, ModelResult, Options, Refusal, Undecided, concurrency};
 use crate::history::History;
@@ -96,7 +96,7 @@ impl ExternalCheck {
         meter: &Meter<'_>,
     ) -> Answer {
         let problem = problem_of(history, &partition.operations);
-        match search(&problem, &|_| false, transitions, meter) {
+        match search(&problem, INITIAL, &|_| false, transitions, meter) {
             SearchResult::Order(order) => {
                 let has_failed =
                     |&index: &usize| history.operations[index].outcome == Outcome::Fail;

@@ -56,35 +56,41 @@ pub(super) fn state_changes(order: &[Step]) -> impl Iterator<Item = usize> {
     changes.map(|(step, _)| step.operation as usize)
 }
 
-/// Searches for an order. A required item for which `may_skip` holds takes effect within its
-/// interval or not at all.
+/// Searches for an order from a state. A required operation for which `may_skip` holds takes effect
+/// within its interval or not at all.
 pub(super) fn search(
     problem: &Problem<u32>,
+    state: u32,
     may_skip: &dyn Fn(u32) -> bool,
     transitions: &mut Transitions<'_>,
     meter: &Meter<'_>,
 ) -> SearchResult {
-    let mut search = Search {
-        problem,
-        may_skip,
-        transitions,
-        pending: Pending::of(problem),
-        candidates: Vec::new(),
-        frames: Vec::new(),
-        moves: Vec::new(),
-        hash: 0,
-        is_used: vec![false; problem.items.len()],
-        visited: FxHashMap::default(),
-        links: Vec::new(),
-        comparisons: 0,
-        progress: Progress::default(),
-        unchanged_steps: 0,
-    };
-    match search.run(meter) {
+    let mut search = Search::new(problem, may_skip, transitions);
+    match search.run(state, meter) {
         Ok(true) => SearchResult::Order(search.steps_from(0).collect()),
         Ok(false) => SearchResult::NoOrder(search.progress),
         Err(end) => SearchResult::Ended(end, search.progress),
     }
+}
+
+/// A configuration from which a search can go on.
+pub(super) struct Checkpoint {
+    pub(super) state: u32,
+    /// The items that it has linearized although they were not due yet.
+    pub(super) early: Vec<u32>,
+}
+
+/// The configurations that include everything that returns before the item `boundary`, for a problem
+/// that has no order. `None` if the budget ends first.
+pub(super) fn checkpoints(
+    problem: &Problem<u32>,
+    boundary: u32,
+    transitions: &mut Transitions<'_>,
+    meter: &Meter<'_>,
+) -> Option<Vec<Checkpoint>> {
+    let mut search = Search::new(problem, &|_| false, transitions);
+    search.boundary = search.pending.return_place(boundary);
+    search.run(INITIAL, meter).ok().map(|_| search.checkpoints)
 }
 
 /// An item to linearize, and the configuration after it.
@@ -131,12 +137,40 @@ struct Search<'a, 'm> {
     progress: Progress,
     /// How many steps of `progress.order` are still those of the current path.
     unchanged_steps: usize,
+    /// The position of the return at which paths end as checkpoints.
+    boundary: u32,
+    checkpoints: Vec<Checkpoint>,
 }
 
-impl Search<'_, '_> {
+impl<'a, 'm> Search<'a, 'm> {
+    fn new(
+        problem: &'a Problem<u32>,
+        may_skip: &'a dyn Fn(u32) -> bool,
+        transitions: &'a mut Transitions<'m>,
+    ) -> Search<'a, 'm> {
+        Search {
+            problem,
+            may_skip,
+            transitions,
+            pending: Pending::of(problem),
+            candidates: Vec::new(),
+            frames: Vec::new(),
+            moves: Vec::new(),
+            hash: 0,
+            is_used: vec![false; problem.items.len()],
+            visited: FxHashMap::default(),
+            links: Vec::new(),
+            comparisons: 0,
+            progress: Progress::default(),
+            unchanged_steps: 0,
+            boundary: u32::MAX,
+            checkpoints: Vec::new(),
+        }
+    }
+
     /// Whether there is an order. If so, it is the current path.
-    fn run(&mut self, meter: &Meter<'_>) -> Result<bool, Ended> {
-        let start = Move { item: END, state: INITIAL, optional: END };
+    fn run(&mut self, state: u32, meter: &Meter<'_>) -> Result<bool, Ended> {
+        let start = Move { item: END, state, optional: END };
         self.visit(self.hash, start);
         self.frames.push(Frame { reached_by: start, moves_start: 0, expanded: 0 });
         while let Some(frame) = self.frames.last() {
@@ -162,8 +196,12 @@ impl Search<'_, '_> {
         let due = self.pending.candidates(&mut self.candidates);
         self.comparisons += self.candidates.len() as u64;
         if let Some(due) = due.filter(|_| expanded == 0) {
+            if self.pending.return_place(due) >= self.boundary {
+                self.record_checkpoint(here.state);
+                return Ok(false);
+            }
             self.record_progress(due, here.state);
-            if (self.may_skip)(due) {
+            if (self.may_skip)(*self.problem.op(due)) {
                 self.moves.push(Move { item: due, ..here });
             }
         }
@@ -256,6 +294,16 @@ impl Search<'_, '_> {
         }
     }
 
+    fn record_checkpoint(&mut self, state: u32) {
+        let is_early = |&item: &u32| {
+            !self.is_required(item) || self.pending.return_place(item) >= self.boundary
+        };
+        let items = self.frames[1..].iter().map(|frame| frame.reached_by.item);
+        let early = items.filter(is_early).collect();
+        self.checkpoints.push(Checkpoint { state, early });
+        self.comparisons += self.frames.len() as u64;
+    }
+
     /// The current path without its first steps.
     fn steps_from(&self, skipped: usize) -> impl Iterator<Item = Step> {
         self.frames[1 + skipped..].iter().map(|frame| Step {
@@ -279,6 +327,7 @@ impl Search<'_, '_> {
             + self.links.capacity() * size_of::<Link>()
             + self.frames.capacity() * size_of::<Frame>()
             + self.moves.capacity() * size_of::<Move>()
+            + self.checkpoints.len() * 4 * size_of::<Checkpoint>()
             + self.pending.bytes() as usize
             + self.transitions.bytes()
     }

@@ -13,6 +13,7 @@ use crate::linearizability::Budget;
 use crate::verdict::Verdict;
 
 const STATES: usize = 3;
+const RANDOM_CALLS: usize = 8;
 
 /// Each operation carries its own transition table as its input: `[keys, table]`.
 #[derive(Default)]
@@ -114,19 +115,24 @@ fn random_call(random: &mut ChaCha8Rng, span: u64) -> Call {
 #[test]
 fn verdicts_and_counterexamples_agree_with_brute_force() {
     let mut random = ChaCha8Rng::seed_from_u64(49);
-    let (mut valid, mut invalid) = (0, 0);
-    for round in 0..rounds(8_000) {
-        // The long ones are nearly sequential, and longer than a counterexample's window.
-        let is_long = round % 8 == 0;
-        let (count, span) = if is_long { (4, 6) } else { (random.random_range(1..9), 12) };
+    let (mut valid, mut invalid, mut with_assumptions) = (0, 0, 0);
+    for round in 0..rounds(4_000) {
+        // In the long ones, calls that change nothing come before a last read, so that the window
+        // of a counterexample begins among the random calls.
+        let is_long = round % 2 == 0;
+        let (count, span) =
+            if is_long { (RANDOM_CALLS, 6) } else { (random.random_range(1..9), 12) };
         let mut calls: Vec<Call> = (0..count).map(|_| random_call(&mut random, span)).collect();
         if is_long {
-            calls
-                .iter_mut()
-                .for_each(|call| (call.start, call.end) = (call.start + 50, call.end + 50));
-            let value = random.random_range(0..STATES);
-            calls.push(write(0, value));
-            calls.extend((1..18).map(|index| call(2 * index, 2 * index + 1, |state| vec![state])));
+            for call in &mut calls {
+                let (value, is_write) = (random.random_range(0..STATES), random.random_bool(0.5));
+                let next = |state| vec![if is_write { value } else { state }];
+                call.table = (0..STATES).map(next).collect();
+                call.table[(value + 1) % STATES].retain(|_| is_write);
+            }
+            calls[RANDOM_CALLS - 1] = read(60, random.random_range(0..STATES));
+            let idle = |index: u64| call(20 + 2 * index, 21 + 2 * index, |state| vec![state]);
+            calls.extend((0..random.random_range(13..16)).map(idle));
         }
         let history = history_of(&calls);
         let mut model = Tables::default();
@@ -142,14 +148,16 @@ fn verdicts_and_counterexamples_agree_with_brute_force() {
         *if expected { &mut valid } else { &mut invalid } += 1;
         let Some(found) = check.counterexample else { continue };
         // The calls that change nothing make relaxed orders too many for brute force.
-        let is_idle = |call: &usize| is_long && *call > 4;
+        let is_idle = |call: &usize| is_long && *call >= RANDOM_CALLS;
         let all: Vec<usize> = all.into_iter().filter(|call| !is_idle(call)).collect();
         let call_of = |&index: &usize| history.operations[index].process as usize;
         required.sort_by_key(|&call| (calls[call].end, calls[call].start));
         let shown = found.operations.iter().map(call_of).filter(|call| required.contains(call));
         let needed: BTreeSet<usize> = shown.chain(required[..found.assumed].to_vec()).collect();
         assert!(!has_order(&calls, &all, &needed, 0), "{calls:?}");
-        for call in needed.iter().filter(|_| found.operations.len() > 2 && found.assumed == 0) {
+        with_assumptions += usize::from(found.assumed > 0);
+        let is_removable = |call: &&usize| !required[..found.assumed].contains(call);
+        for call in needed.iter().filter(|_| found.operations.len() > 2).filter(is_removable) {
             let fewer = needed.iter().copied().filter(|other| other != call).collect();
             assert!(has_order(&calls, &all, &fewer, 0), "{call} is not needed: {calls:?}");
         }
@@ -160,6 +168,7 @@ fn verdicts_and_counterexamples_agree_with_brute_force() {
         }
     }
     assert!(valid > invalid / 8 && invalid > valid / 8, "{valid} valid, {invalid} invalid");
+    assert!(with_assumptions > 2, "{with_assumptions}");
 }
 
 #[test]
@@ -169,6 +178,11 @@ fn a_stale_read_is_shown_with_the_write_that_it_missed() {
     let found = checked(&calls).counterexample.unwrap();
     assert_eq!((found.operations, found.assumed), (vec![42, 40], 0));
     assert_eq!(found.states, ["2"]);
+    calls.extend((100..700).map(|index| write(2 * index, 1)));
+    calls[42] = read(104, 2);
+    calls.extend([write(2_000, 2), read(2_002, 1)]);
+    let found = checked(&calls).counterexample.unwrap();
+    assert_eq!((found.operations, found.assumed), (vec![644, 643], 629));
 }
 
 #[test]
