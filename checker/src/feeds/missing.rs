@@ -2,307 +2,260 @@
 
 use rustc_hash::FxHashMap;
 
-use super::sequence::Seen;
-use super::written::Written;
-use super::{Allowed, Broken, Rule, words};
-use crate::history::History;
-use crate::history::feeds::{Content, End, Filter, Item, Opening, What};
+use super::clock::NEVER;
+use super::context::{Context, compacted, first_revision};
+use super::known::{Event, Known};
+use super::seen::{Progress, Seen};
+use super::sequence::Shown;
+use super::written::{LatestTwo, Match, NONE, Write};
+use super::{Broken, Rule, windows, words};
+use crate::history::feeds::{Filter, Opening, What};
 
-/// After so long without a word, what a healthy store owes has come: etcd and PostgreSQL need
-/// milliseconds.
-const WAITED_MS_MIN: u64 = 5_000;
-
-/// An event that some feed showed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Event {
-    revision: i64,
-    key: u32,
-    opening: u32,
-    place: u32,
-}
-
-/// All events with revisions that any feed showed, in their order.
-pub(super) struct Known {
-    events: Vec<Event>,
-    /// The places of those of each key; only if a feed has one key.
-    by_key: FxHashMap<u32, Vec<u32>>,
-}
-
-impl Known {
-    /// Also finds events on which two feeds differ.
-    pub(super) fn of(history: &History, broken: &mut Vec<Broken>) -> Known {
-        let openings = &history.feeds.openings;
-        let mut events = Vec::new();
-        // What only one opening showed, nothing else can miss.
-        if openings.len() > 1 {
-            for (opening, of) in (0..).zip(openings) {
-                for (place, item) in (0..).zip(&of.items) {
-                    if let (What::Event { key, .. }, Some(revision)) = (item.what, item.revision) {
-                        events.push(Event { revision, key, opening, place });
-                    }
-                }
-            }
-        }
-        events.sort_unstable();
-        let item = |event: &Event| &openings[event.opening as usize].items[event.place as usize];
-        events.dedup_by(|event, first| {
-            let is_same = (event.revision, event.key) == (first.revision, first.key);
-            if is_same && value_of(item(event)) != value_of(item(first)) {
-                broken.push(Broken {
-                    rule: Rule::Contradicted,
-                    message: format!(
-                        "two feeds differ in what `{}` was changed to at revision {}",
-                        history.feeds.keys.get(event.key as usize).unwrap_or_default(),
-                        event.revision
-                    ),
-                    evidence: vec![
-                        words::item(history, item(first)),
-                        words::item(history, item(event)),
-                    ],
-                });
-            }
-            is_same
-        });
-        let mut by_key: FxHashMap<u32, Vec<u32>> = FxHashMap::default();
-        if openings.iter().any(|opening| matches!(opening.filter, Some(Filter::Key(_)))) {
-            for (place, event) in (0..).zip(&events) {
-                by_key.entry(event.key).or_default().push(place);
-            }
-        }
-        Known { events, by_key }
+/// For each key, the latest times at which its writes may have taken effect. Only coalescing needs it.
+pub(super) fn last_writes(context: &Context<'_>) -> Vec<LatestTwo> {
+    if !context.allowed.coalesced {
+        return Vec::new();
     }
-
-    /// Those of one key, or all, from a revision up to another one.
-    fn between(&self, key: Option<u32>, [first, last]: [i64; 2]) -> impl Iterator<Item = &Event> {
-        let of_key = key.map(|key| self.by_key.get(&key).map_or(&[][..], Vec::as_slice));
-        let count = of_key.map_or(self.events.len(), <[u32]>::len);
-        let at = move |place: usize| &self.events[of_key.map_or(place, |of| of[place] as usize)];
-        // Both lists are sorted by revision.
-        let (mut low, mut high) = (0, count);
-        while low < high {
-            let middle = low.midpoint(high);
-            if at(middle).revision < first { low = middle + 1 } else { high = middle }
-        }
-        (low..count).map(at).take_while(move |event| event.revision <= last)
+    let mut by_key = vec![LatestTwo::default(); context.written.keys.len()];
+    for write in &context.written.writes {
+        by_key[write.key as usize].add(write.by_ns);
     }
-}
-
-fn value_of(item: &Item) -> Option<Content> {
-    match item.what {
-        What::Event { value, .. } => Some(value),
-        What::Bookmark => None,
-    }
-}
-
-/// For each write the last opening that showed it, so that nothing is built anew for each.
-pub(super) struct Shown {
-    by: Vec<u32>,
-    opening: u32,
-}
-
-impl Shown {
-    pub(super) fn of(written: &Written) -> Shown {
-        Shown { by: vec![0; written.count()], opening: 0 }
-    }
-
-    fn next(&mut self, writes: &[u32]) {
-        self.opening += 1;
-        for &write in writes {
-            self.by[write as usize] = self.opening;
-        }
-    }
-
-    fn has(&self, write: u32) -> bool {
-        self.by[write as usize] == self.opening
-    }
+    by_key
 }
 
 /// One opening beside all others.
 pub(super) struct Missing<'a> {
-    pub(super) history: &'a History,
-    pub(super) opening: &'a Opening,
-    pub(super) written: &'a Written,
+    pub(super) context: &'a Context<'a>,
+    pub(super) number: usize,
+    pub(super) seen: &'a Seen,
     pub(super) known: &'a Known,
-    pub(super) allowed: Allowed,
+    pub(super) shown: &'a Shown,
+    pub(super) last_writes: &'a [LatestTwo],
 }
 
-impl Missing<'_> {
-    /// Adds what is lost: of each opening the first.
-    pub(super) fn judge(&self, seen: &Seen, shown: &mut Shown, broken: &mut Vec<Broken>) {
-        shown.next(&seen.writes);
-        let Some(filter) = &self.opening.filter else { return };
-        let is_one_key = matches!(filter, Filter::Key(_));
-        if self.allowed.coalesced || (self.allowed.per_key && !is_one_key) {
-            return;
-        }
-        let lost = self.by_revision(filter, seen).or_else(|| self.by_time(filter, seen, shown));
-        broken.extend(lost);
+impl<'a> Missing<'a> {
+    fn opening(&self) -> &'a Opening {
+        self.context.opening(self.number)
     }
 
-    /// The key of a feed of one key, if any event has it; `Err` if the feed can have none.
-    fn only_key(&self, filter: &Filter) -> Result<Option<u32>, ()> {
-        match filter {
-            Filter::Key(key) => {
-                self.history.feeds.keys.find(key).map(|key| Some(key as u32)).ok_or(())
-            }
-            Filter::Everything | Filter::Prefix(_) => Ok(None),
-        }
+    fn line(&self, item: u32) -> String {
+        words::item(self.context, &self.opening().items[item as usize])
     }
 
-    /// From which revision on everything is owed. Without a word of the store that is what comes
-    /// after the first event.
-    fn first_owed(&self, seen: &Seen) -> Option<i64> {
-        let opening = self.opening;
-        let opened = opening.opened.and_then(|(_, revision)| revision);
-        let after_first = || Some(seen.ends()?[0].0.saturating_add(1));
-        let first = match (opening.opened, opening.from, opened) {
-            (Some(_), Some(from), _) => Some(from),
-            (Some(_), None, Some(revision)) => Some(revision.saturating_add(1)),
-            _ => after_first(),
-        }?;
-        let compacted = opening.closed.as_ref().and_then(|end| end.compacted);
-        Some(compacted.map_or(first, |compacted| first.max(compacted.saturating_add(1))))
+    fn watches(&self, key: u32) -> bool {
+        self.seen.watches(self.context, self.opening(), key)
     }
 
-    /// The end of a feed after which nothing more was to come, and since when it was silent.
-    fn silence(&self) -> Option<(&End, u64)> {
-        let end = self.opening.closed.as_ref()?;
-        let waited_ms = end.waited_ms.filter(|&ms| ms >= WAITED_MS_MIN)?;
-        Some((end, end.time_ns.saturating_sub(waited_ms.saturating_mul(1_000_000))))
+    fn progress(&self, key: u32) -> Progress {
+        self.seen.progress(self.context.allowed.scope(key))
+    }
+
+    /// The key of a feed of one key, if any event has it.
+    fn only_key(&self) -> Option<u32> {
+        let Some(Filter::Key(key)) = &self.opening().filter else { return None };
+        self.context.history.feeds.keys.find(key).map(|key| key as u32)
     }
 
     /// An event that another feed showed, between what this one showed.
-    fn by_revision(&self, filter: &Filter, seen: &Seen) -> Option<Broken> {
-        let first = self.first_owed(seen)?;
-        // A feed may be cut within a transaction, so the last revision need not be whole.
-        let ends = seen.ends();
-        let by_event = ends.map(|[_, (last, place)]| (last.saturating_sub(1), place));
-        let (last, until) = by_event.max(seen.bookmark).unzip();
-        let key = self.only_key(filter).ok()?;
-        let keys = &self.history.feeds.keys;
-        let item = |event: &Event| {
-            let other = &self.history.feeds.openings[event.opening as usize];
-            (other, &other.items[event.place as usize])
+    pub(super) fn by_revision(&self) -> Option<Broken> {
+        let (context, opening, seen) = (self.context, self.opening(), self.seen);
+        // Without a word of the store, everything after the first event is owed.
+        let first_owed = |progress: &Progress| {
+            let first = first_revision(opening)
+                .or(progress.lowest_revision.map(|it| it.saturating_add(1)))?;
+            Some(
+                compacted(opening)
+                    .map_or(first, |compacted| first.max(compacted.saturating_add(1))),
+            )
         };
+        let complete = |key: u32| seen.complete_up_to(context.allowed.scope(key));
+        let is_passed =
+            |event: &Event| complete(event.key).is_some_and(|it| event.revision <= it.0);
         // After a long silence also what came elsewhere before it.
-        let silent_ns = self.silence().map(|(_, from_ns)| from_ns);
-        let is_owed = |event: &Event| {
-            last.is_some_and(|last| event.revision <= last)
-                || silent_ns.is_some_and(|from_ns| item(event).1.time_ns < from_ns)
+        let silent_ns = context.clock.silence(opening).map(|(_, from_ns)| from_ns);
+        let is_overdue = |event: &Event| {
+            silent_ns.is_some_and(|from_ns| context.clock.arrived(event.item(context)) < from_ns)
+        };
+        // A later change of the key may have replaced it.
+        let mut last_revisions: FxHashMap<u32, i64> = FxHashMap::default();
+        if context.allowed.coalesced {
+            silent_ns?;
+            for item in &opening.items {
+                if let What::Event { key, .. } = item.what {
+                    let last = last_revisions.entry(key).or_insert(i64::MIN);
+                    *last = item.revision.unwrap_or(i64::MAX).max(*last);
+                }
+            }
+        }
+        let is_owed = |event: &Event| match context.allowed.coalesced {
+            true => {
+                is_overdue(event)
+                    && last_revisions.get(&event.key).is_none_or(|last| *last < event.revision)
+            }
+            false => is_passed(event) || is_overdue(event),
+        };
+        let is_numbered = |key: u32| {
+            let of_key =
+                |what: What| matches!(what, What::Event { key: other, .. } if other == key);
+            !opening.items.iter().any(|item| item.revision.is_none() && of_key(item.what))
         };
         let is_lost = |event: &&Event| {
-            filter.allows(keys.get(event.key as usize).unwrap_or_default())
+            event.opening as usize != self.number
+                && self.watches(event.key)
                 && seen.find(event.revision, event.key).is_none()
+                && first_owed(&self.progress(event.key)).is_some_and(|it| it <= event.revision)
                 && is_owed(event)
         };
-        let most = if silent_ns.is_some() { i64::MAX } else { last? };
-        let event = self.known.between(key, [first, most]).find(is_lost)?;
-        let (other, item) = item(event);
-        let value = value_of(item)?;
-        let line = |place: u32| words::item(self.history, &self.opening.items[place as usize]);
-        let is_between = last.is_some_and(|last| event.revision <= last);
-        let (rule, lost) =
-            if is_between { (Rule::Lost, "lost") } else { (Rule::NeverCame, "never showed") };
+        let all = || seen.scopes.values().copied().chain([Progress::default()]);
+        let lowest = all().filter_map(|progress| first_owed(&progress)).min()?;
+        let highest =
+            all().map(|progress| progress.highest_revision).chain([seen.bookmark]).max()?;
+        let highest = if silent_ns.is_some() { i64::MAX } else { highest?.0 };
+        let event = self.known.between(self.only_key(), [lowest, highest]).find(is_lost);
+        let event = event.filter(|event| is_numbered(event.key))?;
+        let first = first_owed(&self.progress(event.key))?;
+        let (rule, lost) = match is_passed(event) && !context.allowed.coalesced {
+            true => (Rule::Lost, "lost"),
+            false => (Rule::NeverCame, "never showed"),
+        };
+        let next = seen.after(event.revision).filter(|_| !context.allowed.per_key);
+        let next = next.or(complete(event.key).map(|(_, item)| item));
+        let evidence = [
+            format!(
+                "line {}: this feed was opened, and owes all from revision {first} on",
+                opening.line
+            ),
+            words::item(context, event.item(context)),
+        ];
         Some(Broken {
             rule,
             message: format!(
                 "{} {lost} {}, which {} showed",
-                words::feed(self.opening),
-                words::change(self.history, event.key, value, item.revision),
-                words::feed(other)
+                words::feed(opening),
+                words::event(context, event.item(context)),
+                words::feed(context.opening(event.opening as usize))
             ),
-            evidence: vec![
-                format!(
-                    "line {}: this feed was opened, and owes all from revision {first} on",
-                    self.opening.line
-                ),
-                words::item(self.history, item),
-            ]
-            .into_iter()
-            .chain(seen.after(event.revision).or(until).map(line))
-            .collect(),
+            evidence: evidence.into_iter().chain(next.map(|item| self.line(item))).collect(),
         })
     }
 
-    /// A write that began after one that was shown, or after the opening, and was over before
-    /// another one began that was shown.
-    fn by_time(&self, filter: &Filter, seen: &Seen, shown: &Shown) -> Option<Broken> {
-        let end = self.opening.closed.as_ref();
-        if end.is_some_and(|end| end.compacted.is_some()) {
-            return None;
-        }
-        let error_ns = self.history.clock_error_ns();
-        let opened_ns = self.opening.opened.and_then(|(opened_ns, revision)| {
-            let is_past = |from: i64| revision.is_some_and(|at| from <= at.saturating_add(1));
-            self.opening.from.is_none_or(is_past).then_some(opened_ns)
-        });
-        let earliest = seen.earliest.map(|(by_ns, _)| by_ns);
-        let from_ns = [opened_ns, earliest].into_iter().flatten().min()?.saturating_add(error_ns);
-        let silence = self.silence();
-        let until = seen.latest;
-        let until_ns = until
-            .map_or(0, |(began_ns, _)| began_ns)
-            .max(silence.map_or(0, |(_, from_ns)| from_ns));
-        let key = match filter {
-            Filter::Key(key) => Some(self.number_of(key)?),
-            Filter::Everything | Filter::Prefix(_) => None,
+    /// A write that began after the opening or after one that was shown, and was over before another
+    /// one began that was shown, before a bookmark, or before the final silence.
+    pub(super) fn by_time(&self) -> Option<Broken> {
+        let (context, opening, seen) = (self.context, self.opening(), self.seen);
+        let before_first = first_revision(opening).map(|first| first.saturating_sub(1));
+        let opened_ns = context.clock.owes_after(opening).unwrap_or(NEVER);
+        let opened_ns =
+            opened_ns.min(before_first.map_or(NEVER, |it| self.known.reached_by_ns(it)));
+        let compacted_ns = compacted(opening).map_or(0, |it| self.known.reached_by_ns(it));
+        let bookmark_ns = seen.bookmark.map_or(0, |(it, _)| self.known.not_passed_before_ns(it));
+        let silent_ns = context.clock.silence(opening).map_or(0, |(_, from_ns)| from_ns);
+        let span = |progress: &Progress| {
+            let passed_ns = progress.latest.map_or(0, |it| it.0).max(bookmark_ns);
+            (opened_ns.min(progress.first_by_ns).max(compacted_ns), passed_ns)
         };
-        let operations = &self.history.operations;
-        let allows = |place: u32| {
-            filter.allows(self.history.key(&operations[place as usize]).unwrap_or_default())
-        };
-        let (_, write, by_ns) = self
-            .written
-            .since(key, from_ns)
-            .take_while(|(_, write, _)| write.after_ns < until_ns)
-            .find(|&(place, write, by_ns)| {
-                by_ns.saturating_add(error_ns) < until_ns
-                    && !shown.has(place)
-                    && allows(write.place)
-            })?;
-        let line = |place: u32| words::item(self.history, &self.opening.items[place as usize]);
-        let mut evidence =
-            vec![words::operation(self.history, &operations[write.shown_by as usize])];
-        if write.shown_by != write.place {
-            evidence.insert(0, words::operation(self.history, &operations[write.place as usize]));
+        let unseen = span(&Progress::default());
+        let widen = |all: (u64, u64), one: (u64, u64)| (all.0.min(one.0), all.1.max(one.1));
+        let widest = seen.scopes.values().map(span).fold(unseen, widen);
+        let span_of =
+            |key| if context.allowed.per_key { span(&self.progress(key)) } else { widest };
+
+        // For each key, the latest time at which a change that was shown took effect.
+        let mut shown_ns: FxHashMap<u32, u64> = FxHashMap::default();
+        for window in seen.windows.iter().filter(|_| context.allowed.coalesced) {
+            let latest_ns = shown_ns.entry(window.key).or_default();
+            *latest_ns = window.by_ns.max(*latest_ns);
         }
-        let what = words::written(self.history, &operations[write.place as usize]);
-        let is_before = |began_ns: u64| by_ns + error_ns < began_ns;
-        // The first that shows it: who reads the proof looks at both.
-        let next = (0..).zip(&self.opening.items).find_map(|(place, item)| match item.what {
-            What::Event { key, value, .. } => {
-                let (_, later) = self.written.of_event(key, value)?;
-                is_before(later.after_ns).then_some((later.after_ns, place))
+        let is_replaced = |write: &Write| {
+            let other_ns = self.last_writes[write.key as usize].without(write.by_ns);
+            shown_ns.get(&write.key).is_some_and(|&by_ns| by_ns >= write.after_ns)
+                || write.by_ns >= silent_ns && other_ns >= Some(write.after_ns)
+        };
+        let mut ambiguous = Vec::new();
+        let mut is_lost = |&number: &u32| {
+            let write = context.write(number);
+            let (from_ns, passed_ns) = span_of(write.key);
+            let is_shown = self.shown.last(number).is_some_and(|it| it.0 == self.number);
+            if is_shown && write.group == NONE
+                || !write.causes_event
+                || write.after_ns <= from_ns
+                || write.by_ns >= passed_ns.max(silent_ns)
+                || !self.watches(write.key)
+            {
+                return false;
             }
-            What::Bookmark => None,
-        });
-        if let Some((began_ns, later)) = next {
-            evidence.push(format!(
-                "{}, written after {}",
-                line(later),
-                self.history.moment(began_ns, 6)
-            ));
-            return Some(Broken {
-                rule: Rule::Lost,
-                message: format!("{} lost {what}", words::feed(self.opening)),
-                evidence,
-            });
-        }
-        let (end, _) = silence?;
-        evidence.push(format!(
-            "line {}: the feed was still open, and had been silent for {} ms",
-            end.line,
-            end.waited_ms.unwrap_or_default()
-        ));
-        Some(Broken {
-            rule: Rule::NeverCame,
-            message: format!("{} never showed {what}", words::feed(self.opening)),
-            evidence,
-        })
+            if context.allowed.coalesced {
+                return !is_shown && !is_replaced(write);
+            }
+            if write.group != NONE {
+                ambiguous.push(number);
+            }
+            write.group == NONE
+        };
+        let writes = &context.written.writes;
+        let first = writes.partition_point(|write| write.after_ns <= widest.0) as u32;
+        let end = writes.partition_point(|write| write.after_ns < widest.1.max(silent_ns)) as u32;
+        let lost = match self.only_key().map(|key| context.written.of_key(key)) {
+            Some(all) => {
+                let from_first = all[all.partition_point(|&it| it < first)..].iter().copied();
+                from_first.take_while(|&it| it < end).find(&mut is_lost)
+            }
+            None => (first..end).find(&mut is_lost),
+        };
+        let write =
+            context.write(lost.or_else(|| windows::write_without_event(context, seen, ambiguous))?);
+        // With coalescing, a change that the feed has passed may only be waiting for a later one.
+        let may_wait = context.allowed.coalesced
+            && self.last_writes[write.key as usize].without(write.by_ns) >= Some(write.after_ns);
+        self.lost(write, write.by_ns < span_of(write.key).1 && !may_wait)
     }
 
-    /// The number of a key among the operations.
-    fn number_of(&self, key: &str) -> Option<u32> {
-        self.history.keys.find(key).map(|place| place as u32 + 1)
+    /// `is_passed` says that the feed went on to later changes; otherwise it fell silent.
+    fn lost(&self, write: &Write, is_passed: bool) -> Option<Broken> {
+        let (context, opening) = (self.context, self.opening());
+        let mut evidence = vec![words::operation(context, write.operation)];
+        if write.confirmed_by != write.operation {
+            evidence.push(words::operation(context, write.confirmed_by));
+        }
+        if write.is_ambiguous {
+            evidence
+                .push("every event that looks like this write is needed for another one".into());
+        }
+        let what = words::change(context, write.key, write.value, None);
+        if !is_passed {
+            let (end, _) = context.clock.silence(opening)?;
+            evidence.push(format!(
+                "line {}: the feed was still open, and had been silent for {} ms",
+                end.line,
+                end.waited_ms.unwrap_or_default()
+            ));
+            let message = format!("{} never showed {what}", words::feed(opening));
+            return Some(Broken { rule: Rule::NeverCame, message, evidence });
+        }
+        let scope = context.allowed.scope(write.key);
+        let is_later = |&(_, other): &(u32, u32)| {
+            let other = context.write(other);
+            context.allowed.scope(other.key) == scope && write.by_ns < other.after_ns
+        };
+        let matches = (0..).zip(&context.written.matches[self.number]);
+        let unique = matches.filter_map(|(item, found)| match found {
+            Match::Unique(other) => Some((item, *other)),
+            _ => None,
+        });
+        let latest = self.progress(write.key).latest.map(|(_, item, other)| (item, other));
+        // The first that shows it: who reads the proof looks at both.
+        evidence.push(match unique.chain(latest).find(is_later) {
+            Some((item, later)) => {
+                let invoked_ns = context.operation(context.write(later).operation).invoked_ns;
+                format!(
+                    "{}, written after {}",
+                    self.line(item),
+                    context.history.moment(invoked_ns, 6)
+                )
+            }
+            None => self.line(self.seen.bookmark?.1),
+        });
+        let message = format!("{} lost {what}", words::feed(opening));
+        Some(Broken { rule: Rule::Lost, message, evidence })
     }
 }

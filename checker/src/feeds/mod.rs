@@ -1,64 +1,54 @@
 //! The rules on change feeds: nothing lost, doubled, invented or out of order.
 //!
 //! ```text
-//! written    when each written value came into force, from operations alone
-//! sequence   one opening by itself: order, repetitions, bookmarks, transactions
-//! missing    one opening beside the writes and all other feeds
-//! compared   openings beside each other, where events have no revisions
-//! words      sentences
+//! steps, written, index   what clients wrote and when, and which writes an event may show
+//! sequence, seen          one opening: order, repetitions, bookmarks, transactions
+//! windows                 events that may show one of several writes
+//! known, missing          one opening beside the writes and all other feeds
+//! compared                openings beside each other, where events have no revisions
+//! search                  every order of a small history or key, if those rules find nothing
+//! coverage                what was compared with nothing
 //! ```
 //!
 //! A store's word is never enough: an event counts as proved by a write that clients did, or by
 //! another feed. Revisions are compared with revisions, and times with times: a change that returned
-//! before another one began comes first in every feed. Where neither says anything, nothing is
-//! judged, and it is said. docs/feeds.md has the rules with what they allow.
+//! before another one began comes first in every feed. All rules but the search take almost linear
+//! time and check necessary conditions. docs/feeds.md has the rules with what they allow.
 //!
 //! Sources: etcd's guarantees of watches (ordered, unique, reliable, atomic, resumable, bookmarkable),
 //! <https://etcd.io/docs/v3.6/learning/api_guarantees/>.
 
+mod clock;
 mod compared;
+mod context;
+mod coverage;
+mod index;
+mod known;
 mod missing;
+pub(crate) mod promises;
+mod search;
+mod seen;
 mod sequence;
+mod steps;
 #[cfg(test)]
 mod tests;
+mod windows;
 mod words;
 mod written;
 
-use self::written::Written;
+use self::context::Context;
+use self::coverage::Coverage;
+use self::known::Known;
+use self::missing::Missing;
+use self::seen::Seen;
+use self::sequence::Shown;
 use crate::history::History;
-use crate::history::feeds::{Opening, What};
-use crate::history::mark::Header;
 use crate::judge::{Class, RuleFinding};
 use crate::sorting::LightSort as _;
 use crate::verdict::Verdict;
 
 /// Name of the rule, and the field of a header that says what its feeds do not promise.
 pub(crate) const FEEDS: &str = "feeds";
-
-/// What a store's feeds do not promise.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Allowed {
-    /// An event may come again.
-    again: bool,
-    /// Of several changes of a key the last one may be enough.
-    coalesced: bool,
-    /// Only the changes of one key have an order.
-    per_key: bool,
-}
-
-impl Allowed {
-    /// The words in the field [`FEEDS`] of a header; others are not known here.
-    fn of(header: Option<&Header>) -> Allowed {
-        let named = header.and_then(|header| header.extra.get(FEEDS));
-        let words = named.and_then(|words| words.as_str()).unwrap_or_default();
-        let has = |wanted: &str| words.split([',', ' ']).any(|word| word == wanted);
-        Allowed {
-            again: has("at-least-once"),
-            coalesced: has("coalesced"),
-            per_key: has("per-key"),
-        }
-    }
-}
 
 /// A broken rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,36 +70,73 @@ enum Rule {
     Split,
     Contradicted,
     Lost,
+    Unexplained,
     NeverCame,
 }
 
-/// Everything that is wrong with the feeds of a history: one finding for each rule. `reads_hold` says
-/// that what clients read has an order that a store may have. `restless` is why a store may need long
-/// in the end although it is healthy.
-pub(crate) fn findings(
-    history: &History,
-    reads_hold: bool,
-    restless: Option<&str>,
-) -> Vec<RuleFinding> {
-    let feeds = &history.feeds;
-    if feeds.openings.is_empty() {
-        return Vec::new();
+/// What the rules say of the feeds of a history.
+#[derive(Debug, Default)]
+pub(crate) struct JudgedFeeds {
+    /// One for each broken rule, and one if too little could be compared.
+    pub(crate) findings: Vec<RuleFinding>,
+    /// What was judged and what was not, one sentence each.
+    pub(crate) notes: Vec<String>,
+}
+
+/// Judges the feeds of a history. `reads_hold` says that what clients read is linearizable, as the
+/// store promises. `restless` is why a store may need long in the end although it is healthy.
+pub(crate) fn judge(history: &History, reads_hold: bool, restless: Option<&str>) -> JudgedFeeds {
+    if history.feeds.openings.is_empty() {
+        return JudgedFeeds::default();
     }
-    let allowed = Allowed::of(history.header.as_ref());
-    let written = Written::of(history);
-    let mut broken: Vec<Broken> = Vec::new();
-    let known = missing::Known::of(history, &mut broken);
-    let mut shown = missing::Shown::of(&written);
-    let mut orders = compared::Orders::new();
-    for opening in &feeds.openings {
-        let judge = sequence::Sequence { history, opening, written: &written, allowed, reads_hold };
-        let seen = judge.judge(&mut broken);
-        let judge =
-            missing::Missing { history, opening, written: &written, known: &known, allowed };
-        judge.judge(&seen, &mut shown, &mut broken);
-        orders.push(seen.unnumbered);
+    let context = Context::new(history, reads_hold);
+    let coverage = Coverage::new(&context);
+    let (mut broken, seen) = apply_fast_rules(&context, &coverage);
+    let mut n_unsearched = 0;
+    // Liveness may turn out to be unknown, so the search still looks for a violation of safety.
+    let is_decided = |broken: &Broken| broken.rule != Rule::NeverCame || restless.is_none();
+    if !broken.iter().any(is_decided) && !coverage.keys_match_nothing() {
+        let searched = search::judge(&context, &seen, broken.is_empty());
+        broken.extend(searched.broken);
+        n_unsearched = searched.n_unsearched;
     }
-    compared::judge(history, &written, &orders, allowed, &mut broken);
+    let mut findings = findings(broken, restless);
+    if findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
+        findings.extend(coverage.undecided(&context));
+    }
+    JudgedFeeds { findings, notes: coverage.notes(&context, n_unsearched) }
+}
+
+/// What the rules without a search find, and what each opening showed.
+fn apply_fast_rules(context: &Context<'_>, coverage: &Coverage<'_>) -> (Vec<Broken>, Vec<Seen>) {
+    let mut broken = Vec::new();
+    let known = Known::new(context, &mut broken);
+    let mut shown = Shown::new(context.written.writes.len());
+    let last_writes = &missing::last_writes(context);
+    let mut all = Vec::new();
+    for number in 0..context.history.feeds.openings.len() {
+        let n_broken = broken.len();
+        let mut seen = sequence::judge(context, number, &mut shown, &mut broken);
+        windows::narrow(context, &mut seen);
+        let missing =
+            Missing { context, number, seen: &seen, known: &known, shown: &shown, last_writes };
+        let by_time = || if coverage.keys_match_nothing() { None } else { missing.by_time() };
+        // One event in the wrong position leaves its write without an event, too.
+        let has_misplaced_event = broken.len() > n_broken;
+        let unexplained = windows::event_without_write(context, number, &seen)
+            .filter(|_| !has_misplaced_event && !context.has_retries);
+        broken.extend(missing.by_revision().or(unexplained).or_else(by_time));
+        all.push(seen.summary());
+    }
+    compared::judge(context, &mut all, &mut broken);
+    if broken.is_empty() {
+        broken.extend(known.revisions_against_time(context));
+    }
+    (broken, all)
+}
+
+/// One finding for each rule that is broken.
+fn findings(mut broken: Vec<Broken>, restless: Option<&str>) -> Vec<RuleFinding> {
     // Stable: of one rule the first.
     broken.light_sort_by_key(|broken| broken.rule);
     let mut findings: Vec<RuleFinding> = Vec::new();
@@ -128,40 +155,5 @@ pub(crate) fn findings(
         };
         findings.push(finding.with_evidence(evidence.iter().cloned().chain(more)));
     }
-    findings.extend(undecided(history, &written));
     findings
-}
-
-/// Feeds of which nothing can be said.
-fn undecided(history: &History, written: &Written) -> Option<RuleFinding> {
-    let feeds = &history.feeds;
-    if feeds.event_count() == 0 {
-        let message = "no feed showed a change, so nothing is proved of feeds";
-        let last = feeds.openings.iter().rev().find_map(|opening| opening.closed.as_ref());
-        let why = last.map(|end| format!("line {}: closed: {}", end.line, end.why));
-        let remedy = "check that the client opens a feed and that the workload writes";
-        return Some(crate::judge::account::vacuous(FEEDS, message, remedy).with_evidence(why));
-    }
-    let says_something = |opening: &Opening| {
-        opening.items.iter().any(|item| match item.what {
-            What::Event { key, value, .. } => {
-                item.revision.is_some() || written.of_event(key, value).is_some()
-            }
-            What::Bookmark => false,
-        })
-    };
-    if feeds.openings.iter().any(says_something) {
-        return None;
-    }
-    let message = "feeds cannot be judged: their events have no revisions, and no value in them was written once";
-    Some(RuleFinding::new(FEEDS, Verdict::Unknown, message))
-}
-
-/// What a reader should know: that feeds were judged, too.
-pub(crate) fn note(history: &History) -> Option<String> {
-    let feeds = &history.feeds;
-    let events = feeds.event_count();
-    let openings = feeds.openings.len();
-    let (event, opening) = (words::plural(events, "event"), words::plural(openings, "opening"));
-    (events > 0).then(|| format!("change feeds were judged too: {event} in {opening}"))
 }

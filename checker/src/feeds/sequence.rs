@@ -1,309 +1,372 @@
-//! The rules on one opening by itself: what came in which order.
+//! The rules on the events of one opening: what came, how often, and in which order.
 
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::written::{Write, Written};
-use super::{Allowed, Broken, Rule, words};
-use crate::history::History;
+use super::clock::NEVER;
+use super::context::Context;
+use super::seen::{Progress, Seen};
+use super::windows::{self, Window};
+use super::written::{Match, NONE, Write};
+use super::{Broken, Rule, words};
 use crate::history::feeds::{Content, Item, Opening, What};
 
-/// One opening, before it is judged.
-pub(super) struct Sequence<'a> {
-    pub(super) history: &'a History,
-    pub(super) opening: &'a Opening,
-    pub(super) written: &'a Written,
-    pub(super) allowed: Allowed,
-    /// Whether reads have an order that a store may have.
-    pub(super) reads_hold: bool,
-}
+/// For each write the last event that showed it, so that nothing is built anew for each opening.
+pub(super) struct Shown(Vec<[u32; 2]>);
 
-/// What an opening showed.
-#[derive(Default)]
-pub(super) struct Seen {
-    /// Each revision with its key and the place of its item. Sorted, but for what came late.
-    sorted: Vec<(i64, u32, u32)>,
-    /// What came after a later revision.
-    late: FxHashMap<(i64, u32), u32>,
-    /// The highest bookmark, by its place.
-    pub(super) bookmark: Option<(i64, u32)>,
-    /// The writes that it showed.
-    pub(super) writes: Vec<u32>,
-    /// Those of them whose events have no revisions, each with the place of its item.
-    pub(super) unnumbered: Vec<(u32, u32)>,
-    /// The event whose write was in force first: by when, and its place.
-    pub(super) earliest: Option<(u64, u32)>,
-    /// The event whose write began last: when, and its place.
-    pub(super) latest: Option<(u64, u32)>,
-}
-
-impl Seen {
-    /// The place of the item that showed this revision of a key.
-    pub(super) fn find(&self, revision: i64, key: u32) -> Option<u32> {
-        let from = self.sorted.partition_point(|&(seen, ..)| seen < revision);
-        let same = self.sorted[from..].iter().take_while(|&&(seen, ..)| seen == revision);
-        let found = same.copied().find(|&(_, of, _)| of == key).map(|(.., place)| place);
-        found.or_else(|| self.late.get(&(revision, key)).copied())
+impl Shown {
+    pub(super) fn new(n_writes: usize) -> Shown {
+        Shown(vec![[0; 2]; n_writes])
     }
 
-    /// The place of the first event after this revision.
-    pub(super) fn after(&self, revision: i64) -> Option<u32> {
-        let place = self.sorted.partition_point(|&(seen, ..)| seen <= revision);
-        self.sorted.get(place).map(|&(.., place)| place)
+    /// The opening and the item.
+    pub(super) fn last(&self, write: u32) -> Option<(usize, u32)> {
+        let [opening, item] = self.0[write as usize];
+        Some((opening.checked_sub(1)? as usize, item))
     }
 
-    /// Notes an event; the place of the one that showed the same before.
-    fn insert(&mut self, revision: i64, key: u32, place: u32) -> Option<u32> {
-        if self.sorted.last().is_some_and(|&(last, ..)| last >= revision)
-            && let Some(before) = self.find(revision, key)
-        {
-            return Some(before);
-        }
-        match self.sorted.last() {
-            Some(&(last, ..)) if last > revision => drop(self.late.insert((revision, key), place)),
-            _ => self.sorted.push((revision, key, place)),
-        }
-        None
+    fn set(&mut self, write: u32, opening: usize, item: u32) {
+        self.0[write as usize] = [opening as u32 + 1, item];
     }
-
-    /// The lowest and the highest revision of an event, each with the place of its item.
-    pub(super) fn ends(&self) -> Option<[(i64, u32); 2]> {
-        let late = self.late.iter().map(|(&(revision, _), &place)| (revision, place));
-        let first = self.sorted.first().map(|&(revision, _, place)| (revision, place));
-        let last = self.sorted.last().map(|&(revision, _, place)| (revision, place))?;
-        Some([late.chain(first).min()?, last])
-    }
-}
-
-/// What came last among the events that have an order with each other.
-#[derive(Default, Clone, Copy)]
-struct Last {
-    revision: Option<(i64, u32)>,
-    /// The latest begin of a write among them.
-    began: Option<(u64, u32)>,
 }
 
 /// An event of the opening.
 #[derive(Clone, Copy)]
 struct Event {
-    place: u32,
+    item: u32,
     key: u32,
     value: Content,
-    among: Option<u32>,
+    revision: Option<i64>,
+    starts_message: bool,
+    found: Match,
 }
 
-impl Sequence<'_> {
-    /// Adds what is wrong, and returns what was shown.
-    pub(super) fn judge(&self, broken: &mut Vec<Broken>) -> Seen {
-        let mut seen = Seen::default();
-        // Where each key has an order of its own, by its number; else all under 0.
-        let mut last: FxHashMap<u32, Last> = FxHashMap::default();
-        // By key: the latest begin of a read that saw what had come.
-        let mut read: FxHashMap<u32, (u64, u32, u32)> = FxHashMap::default();
-        // Writes whose events have no revisions.
-        let mut unnumbered: FxHashMap<u32, u32> = FxHashMap::default();
-        for (place, item) in (0..).zip(&self.opening.items) {
-            let event = match (item.what, item.revision) {
-                (What::Event { key, value, place: among }, _) => Event { place, key, value, among },
-                (What::Bookmark, Some(revision)) => {
-                    seen.bookmark = seen.bookmark.max(Some((revision, place)));
-                    continue;
-                }
-                (What::Bookmark, None) => continue,
-            };
-            let scope = if self.allowed.per_key { event.key + 1 } else { 0 };
-            let last = last.entry(scope).or_default();
-            if let Some(revision) = item.revision {
-                if let Some(before) = seen.insert(revision, event.key, place) {
-                    if !self.allowed.again {
-                        broken.push(self.again(before, event));
-                    }
-                    continue;
-                }
-                broken.extend(self.by_revision(revision, event, last, &seen));
-                last.revision = last.revision.max(Some((revision, place)));
-            }
-            if self.written.is_invented(event.key, event.value) {
-                broken.extend(self.invented(event, &seen));
-            }
-            let Some((write, of)) = self.written.of_event(event.key, event.value) else { continue };
-            if item.revision.is_none()
-                && let Some(before) = unnumbered.insert(write, place)
-            {
-                let is_acknowledged = of.shown_by == of.place && of.by_ns.is_some();
-                if !self.allowed.again && is_acknowledged {
-                    broken.push(self.again(before, event));
-                }
-                continue;
-            }
-            seen.writes.push(write);
-            if item.revision.is_none() {
-                seen.unnumbered.push((write, place));
-            }
-            broken.extend(self.by_time(event, of, last));
-            last.began = last.began.max(Some((of.after_ns, place)));
-            seen.latest = seen.latest.max(Some((of.after_ns, place)));
-            if let Some(by_ns) = of.by_ns {
-                let first = seen.earliest.get_or_insert((by_ns, place));
-                *first = (*first).min((by_ns, place));
-                if let Some(&(read_ns, by, before)) = read.get(&event.key)
-                    && self.reads_hold
-                    && by_ns + self.history.clock_error_ns() < read_ns
-                {
-                    broken.push(self.read_later(event, of, by, before));
-                }
-            }
-            if let Some((read_ns, by)) = of.read_ns(self.history) {
-                let latest = read.entry(event.key).or_insert((read_ns, by, place));
-                *latest = (*latest).max((read_ns, by, place));
+/// Judges one opening, and returns what it showed.
+pub(super) fn judge(
+    context: &Context<'_>,
+    number: usize,
+    shown: &mut Shown,
+    broken: &mut Vec<Broken>,
+) -> Seen {
+    let opening = context.opening(number);
+    let is_unnumbered = |item: &Item| item.revision.is_none();
+    let mut sequence = Sequence {
+        context,
+        number,
+        opening,
+        shown,
+        broken,
+        may_repeat_anything: context.allowed.again && opening.items.iter().any(is_unnumbered),
+        seen: Seen::default(),
+        reads: FxHashMap::default(),
+        transactions: FxHashMap::default(),
+        groups: FxHashSet::default(),
+        old: FxHashSet::default(),
+    };
+    let mut scopes: FxHashMap<u32, Progress> = FxHashMap::default();
+    for ((item, line), &found) in (0..).zip(&opening.items).zip(&context.written.matches[number]) {
+        let revision = line.revision;
+        let What::Event { key, value, place } = line.what else {
+            sequence.seen.bookmark = sequence.seen.bookmark.max(revision.map(|it| (it, item)));
+            continue;
+        };
+        let event = Event { item, key, value, revision, starts_message: place == Some(0), found };
+        sequence.take(event, scopes.entry(context.allowed.scope(key)).or_default());
+    }
+    sequence.seen.scopes = scopes;
+    sequence.seen
+}
+
+struct Sequence<'a> {
+    context: &'a Context<'a>,
+    number: usize,
+    opening: &'a Opening,
+    shown: &'a mut Shown,
+    broken: &'a mut Vec<Broken>,
+    /// Whether events may come again, and not all have a revision that would tell.
+    may_repeat_anything: bool,
+    seen: Seen,
+    /// By key: the latest invocation of a read that saw what had come, that read, and the item.
+    reads: FxHashMap<u32, (u64, u32, u32)>,
+    /// The last item of each operation with several writes.
+    transactions: FxHashMap<u32, u32>,
+    /// The groups of which a write was shown.
+    groups: FxHashSet<u32>,
+    /// The events from before the recording.
+    old: FxHashSet<(u32, Content)>,
+}
+
+impl<'a> Sequence<'a> {
+    fn take(&mut self, event: Event, progress: &mut Progress) {
+        let (context, item) = (self.context, self.item(event.item));
+        if self.opening.filter.is_none() {
+            self.seen.keys.insert(event.key);
+        }
+        let group = match event.found {
+            Match::Unique(write) => context.write(write).group,
+            Match::Among(group) => group,
+            Match::Uncompared | Match::Unwritten => NONE,
+        };
+        let before = event.revision.and_then(|it| self.seen.insert(it, event.key, event.item));
+        if before.is_some_and(|before| self.repeats_revision(before, event)) {
+            return;
+        }
+        let is_redelivery = context.is_redelivery(self.opening, item);
+        let may_repeat = context.allowed.again
+            && group != NONE
+            && !self.groups.insert(group)
+            && (self.may_repeat_anything || before.is_some());
+        if let Match::Unique(write) = event.found {
+            self.after_invocation(event, context.write(write));
+            if self.repeats_write(event, write) {
+                return;
             }
         }
-        seen
+        if let Some(revision) = event.revision.filter(|_| !is_redelivery && !may_repeat) {
+            self.by_revision(revision, event, progress);
+            progress.highest_revision = progress.highest_revision.max(Some((revision, event.item)));
+            progress.lowest_revision =
+                Some(progress.lowest_revision.map_or(revision, |lowest| lowest.min(revision)));
+        }
+        let may_be_old = !matches!(event.found, Match::Unique(_) | Match::Uncompared)
+            && (progress.recorded.is_none()
+                || is_redelivery
+                || context.allowed.again && self.old.contains(&(event.key, event.value)))
+            && context.may_be_old(self.opening, item, event.found);
+        if may_be_old {
+            self.old.insert((event.key, event.value));
+        }
+        let is_new_change = !may_be_old && !may_repeat;
+        let mut by_ns = if is_new_change { context.clock.arrived(item) } else { NEVER };
+        match event.found {
+            Match::Unwritten if !may_be_old => return self.invented(event, progress),
+            Match::Unwritten | Match::Uncompared => return,
+            _ if is_redelivery => return,
+            _ if !is_new_change => {}
+            Match::Unique(write) => {
+                self.by_write(event, write, progress);
+                by_ns = by_ns.min(context.write(write).by_ns);
+            }
+            Match::Among(group) => {
+                let from_ns = progress.latest.map_or(0, |(after_ns, ..)| after_ns);
+                let first = windows::first_candidate(&context.written, group, from_ns);
+                let first = first.map(|write| (context.write(write).after_ns, event.item, write));
+                progress.latest = progress.latest.max(first);
+            }
+        }
+        if is_new_change {
+            progress.recorded = Some(event.item);
+            progress.first_by_ns = progress.first_by_ns.min(by_ns);
+        }
+        if context.allowed.coalesced || !context.written.groups.is_empty() {
+            let after_ns = progress.latest.map_or(0, |(after_ns, ..)| after_ns);
+            let Event { item, key, .. } = event;
+            self.seen.windows.push(Window { after_ns, by_ns, item, key, group, is_new_change });
+        }
     }
 
-    fn item(&self, place: u32) -> &Item {
-        &self.opening.items[place as usize]
+    fn item(&self, item: u32) -> &'a Item {
+        &self.opening.items[item as usize]
     }
 
-    fn line(&self, place: u32) -> String {
-        words::item(self.history, self.item(place))
+    fn line(&self, item: u32) -> String {
+        words::item(self.context, self.item(item))
+    }
+
+    fn operation(&self, number: u32) -> String {
+        words::operation(self.context, number)
     }
 
     fn change(&self, event: Event) -> String {
-        let revision = self.item(event.place).revision;
-        words::change(self.history, event.key, event.value, revision)
+        words::change(self.context, event.key, event.value, event.revision)
     }
 
-    fn again(&self, before: u32, event: Event) -> Broken {
-        Broken {
-            rule: Rule::Again,
-            message: format!(
-                "{} showed {} twice within one opening",
-                words::feed(self.opening),
-                self.change(event)
-            ),
-            evidence: vec![self.line(before), self.line(event.place)],
+    /// Adds a violation whose sentence begins with the feed's name.
+    fn report(&mut self, rule: Rule, what: String, evidence: Vec<String>) {
+        let message = format!("{} {what}", words::feed(self.opening));
+        self.broken.push(Broken { rule, message, evidence });
+    }
+
+    fn again(&mut self, before: u32, event: Event) {
+        if !self.context.allowed.again {
+            let what = format!("showed {} twice within one opening", self.change(event));
+            self.report(Rule::Again, what, vec![self.line(before), self.line(event.item)]);
+        }
+    }
+
+    /// Whether an event with the key and revision of an earlier one is certainly no further change
+    /// of the same transaction.
+    fn repeats_revision(&mut self, before: u32, event: Event) -> bool {
+        let What::Event { value, .. } = self.item(before).what else { return false };
+        let written = &self.context.written;
+        let has_values = ![value, event.value].contains(&Content::UNSTATED);
+        if !written.is_compared(event.key) {
+            let is_same = has_values && value == event.value;
+            if is_same {
+                self.again(before, event);
+            }
+            return is_same;
+        }
+        if written.keys[event.key as usize].is_rewritten {
+            return false;
+        }
+        if has_values && value != event.value {
+            let what = format!("showed {} and another value at that revision", self.change(event));
+            self.report(Rule::Contradicted, what, vec![self.line(before), self.line(event.item)]);
+        } else {
+            self.again(before, event);
+        }
+        true
+    }
+
+    /// Notes that a write was shown. Returns whether this opening had shown it before.
+    fn repeats_write(&mut self, event: Event, write: u32) -> bool {
+        let context = self.context;
+        let Some((opening, before)) = self.shown.last(write) else {
+            self.shown.set(write, self.number, event.item);
+            return false;
+        };
+        let earlier = &context.opening(opening).items[before as usize];
+        let is_same_opening = opening == self.number;
+        let revisions = earlier.revision.zip(event.revision);
+        if revisions.is_some_and(|(one, other)| one != other) {
+            if !context.has_retries {
+                let what =
+                    format!("showed {}, a write that has another revision", self.change(event));
+                let operation = self.operation(context.write(write).operation);
+                let evidence =
+                    vec![words::item(context, earlier), self.line(event.item), operation];
+                let rule = if is_same_opening { Rule::Again } else { Rule::Contradicted };
+                self.report(rule, what, evidence);
+            }
+        } else if is_same_opening && (revisions.is_some() || !context.has_retries) {
+            self.again(before, event);
+        }
+        if !is_same_opening || earlier.revision.is_none() {
+            self.shown.set(write, self.number, event.item);
+        }
+        is_same_opening
+    }
+
+    fn after_invocation(&mut self, event: Event, write: &Write) {
+        let item = self.item(event.item);
+        if self.context.clock.arrived(item) < write.after_ns {
+            let what = format!("showed {} before its write was invoked", self.change(event));
+            let evidence =
+                vec![words::arrival(self.context, item), self.operation(write.operation)];
+            self.report(Rule::Invented, what, evidence);
         }
     }
 
     /// What revisions alone say of an event that is new.
-    fn by_revision(&self, revision: i64, event: Event, last: &Last, seen: &Seen) -> Option<Broken> {
-        if let Some((bookmark, place)) = seen.bookmark
-            && revision <= bookmark
-            && !self.allowed.per_key
-        {
-            return Some(Broken {
-                rule: Rule::AfterBookmark,
-                message: format!(
-                    "{} showed {} only after its bookmark at {bookmark}, which says that all before it had come",
-                    words::feed(self.opening),
-                    self.change(event)
-                ),
-                evidence: vec![self.line(place), self.line(event.place)],
-            });
+    fn by_revision(&mut self, revision: i64, event: Event, progress: &Progress) {
+        if let Some((bookmark, item)) = self.seen.bookmark.filter(|(it, _)| revision <= *it) {
+            let what = format!(
+                "showed {} only after its bookmark at {bookmark}, which says that all before it had come",
+                self.change(event)
+            );
+            let evidence = vec![self.line(item), self.line(event.item)];
+            return self.report(Rule::AfterBookmark, what, evidence);
         }
-        if let Some(from) = self.opening.from.filter(|&from| revision < from && !self.allowed.again)
-        {
-            return Some(Broken {
-                rule: Rule::OutOfOrder,
-                message: format!(
-                    "{} showed {}, and was asked for what comes from revision {from} on",
-                    words::feed(self.opening),
-                    self.change(event)
-                ),
-                evidence: vec![
-                    format!(
-                        "line {}: this feed was opened from revision {from} on",
-                        self.opening.line
-                    ),
-                    self.line(event.place),
-                ],
-            });
+        if let Some(from) = self.opening.from.filter(|&from| revision < from) {
+            let what = format!(
+                "showed {}, and was asked for what comes from revision {from} on",
+                self.change(event)
+            );
+            let line = self.opening.line;
+            let asked = format!("line {line}: this feed was opened from revision {from} on");
+            return self.report(Rule::OutOfOrder, what, vec![asked, self.line(event.item)]);
         }
-        let (highest, place) = last.revision?;
+        let Some((highest, item)) = progress.highest_revision else { return };
         if revision < highest {
-            return Some(Broken {
-                rule: Rule::OutOfOrder,
-                message: format!(
-                    "{} went back in time: {} came after revision {highest}",
-                    words::feed(self.opening),
-                    self.change(event)
-                ),
-                evidence: vec![self.line(place), self.line(event.place)],
-            });
+            let what =
+                format!("went back in time: {} came after revision {highest}", self.change(event));
+            self.report(Rule::OutOfOrder, what, vec![self.line(item), self.line(event.item)]);
+        } else if revision == highest && self.is_next_message(item, event) {
+            let what = format!(
+                "showed the changes of one transaction, revision {revision}, in two messages"
+            );
+            self.report(Rule::Split, what, vec![self.line(item), self.line(event.item)]);
         }
-        let was_in_message = matches!(self.item(place).what, What::Event { place: Some(_), .. });
-        (revision == highest && event.among == Some(0) && was_in_message).then(|| Broken {
-            rule: Rule::Split,
-            message: format!(
-                "{} showed the changes of one transaction, revision {revision}, in two messages",
-                words::feed(self.opening)
-            ),
-            evidence: vec![self.line(place), self.line(event.place)],
-        })
     }
 
-    /// An event that shows what nobody wrote. It may be older than the recording, unless one whose
-    /// write is known came before it.
-    fn invented(&self, event: Event, seen: &Seen) -> Option<Broken> {
-        let failed = self.written.failed(event.key, event.value);
-        let (_, earlier) = seen.earliest.filter(|_| !self.allowed.per_key).or_else(|| {
-            // Whatever failed was asked for while clients were recorded.
-            failed.map(|_| (0, event.place))
-        })?;
-        let operations = &self.history.operations;
-        let refused =
-            failed.map(|write| words::operation(self.history, &operations[write.place as usize]));
-        let why = if refused.is_some() { "which certainly failed" } else { "which nobody wrote" };
-        let before = (earlier != event.place && refused.is_none()).then(|| self.line(earlier));
-        Some(Broken {
-            rule: Rule::Invented,
-            message: format!("{} showed {}, {why}", words::feed(self.opening), self.change(event)),
-            evidence: before.into_iter().chain([self.line(event.place)]).chain(refused).collect(),
-        })
+    fn is_next_message(&self, before: u32, event: Event) -> bool {
+        event.starts_message && matches!(self.item(before).what, What::Event { place: Some(_), .. })
     }
 
-    /// A change that was in force before another one began comes first.
-    fn by_time(&self, event: Event, write: &Write, last: &Last) -> Option<Broken> {
-        let (began_ns, place) = last.began?;
-        let by_ns = write.by_ns?;
-        if by_ns + self.history.clock_error_ns() >= began_ns {
-            return None;
+    fn invented(&mut self, event: Event, progress: &Progress) {
+        let failed = self.context.written.failed.get(&(event.key, event.value));
+        let refused = failed.map(|&operation| self.operation(operation));
+        let why = match (failed, event.value) {
+            (Some(_), _) => "which certainly failed",
+            (None, Content::Null) => "which nobody asked for",
+            (None, _) => "which nobody wrote",
+        };
+        let before = progress.recorded.filter(|_| failed.is_none()).map(|item| self.line(item));
+        let evidence = before.into_iter().chain([self.line(event.item)]).chain(refused).collect();
+        self.report(Rule::Invented, format!("showed {}, {why}", self.change(event)), evidence);
+    }
+
+    /// The rules on the first event of a write that is known.
+    fn by_write(&mut self, event: Event, number: u32, progress: &mut Progress) {
+        let context = self.context;
+        let write = context.write(number);
+        if event.revision.is_none() {
+            self.seen.unnumbered.push((number, event.item));
         }
-        let What::Event { key, value, .. } = self.item(place).what else { return None };
-        let (_, later) = self.written.of_event(key, value)?;
-        let operations = &self.history.operations;
-        Some(Broken {
-            rule: Rule::OutOfOrder,
-            message: format!(
-                "{} showed {} after a change that began when it was in force already",
-                words::feed(self.opening),
+        // A change that had taken effect before another one began comes first.
+        if let Some((_, item, later)) = progress.latest.filter(|it| write.by_ns < it.0) {
+            let what = format!(
+                "showed {} after a change that began when it was in force already",
                 self.change(event)
-            ),
-            evidence: vec![
-                self.line(place),
-                self.line(event.place),
-                words::operation(self.history, &operations[write.shown_by as usize]),
-                words::operation(self.history, &operations[later.place as usize]),
-            ],
-        })
-    }
-
-    /// The feed says that the value which a read saw had been replaced long before.
-    fn read_later(&self, event: Event, write: &Write, read: u32, before: u32) -> Broken {
-        let operations = &self.history.operations;
-        Broken {
-            rule: Rule::OutOfOrder,
-            message: format!(
-                "{} has another order than reads: {} was in force, and then a read still saw what came before it",
-                words::feed(self.opening),
+            );
+            let evidence = vec![
+                self.line(item),
+                self.line(event.item),
+                self.operation(write.confirmed_by),
+                self.operation(context.write(later).operation),
+            ];
+            self.report(Rule::OutOfOrder, what, evidence);
+        }
+        progress.latest = progress.latest.max(Some((write.after_ns, event.item, number)));
+        if write.has_siblings && !context.allowed.per_key {
+            self.by_transaction(event, write, progress);
+        }
+        progress.operation = Some(write.operation);
+        if let Some(&(_, read, before)) = self.reads.get(&event.key).filter(|it| write.by_ns < it.0)
+        {
+            let what = format!(
+                "has another order than reads: {} was in force, and then a read still saw what came before it",
                 self.change(event)
-            ),
-            evidence: vec![
+            );
+            let evidence = vec![
                 self.line(before),
-                self.line(event.place),
-                words::operation(self.history, &operations[write.shown_by as usize]),
-                words::operation(self.history, &operations[read as usize]),
-            ],
+                self.line(event.item),
+                self.operation(write.confirmed_by),
+                self.operation(read),
+            ];
+            self.report(Rule::OutOfOrder, what, evidence);
         }
+        if write.last_read != NONE {
+            let read_ns = context.clock.invoked(context.operation(write.last_read));
+            let latest = self.reads.entry(event.key).or_default();
+            *latest = (*latest).max((read_ns, write.last_read, event.item));
+        }
+    }
+
+    /// The changes of one transaction follow each other, in one message.
+    fn by_transaction(&mut self, event: Event, write: &Write, progress: &Progress) {
+        let Some(before) = self.transactions.insert(write.operation, event.item) else { return };
+        let is_found_by_revision =
+            event.revision.is_some() && self.item(before).revision == event.revision;
+        let how = if progress.operation != Some(write.operation) {
+            "with another change between them"
+        } else if self.is_next_message(before, event) && !is_found_by_revision {
+            "in two messages"
+        } else {
+            return;
+        };
+        let evidence =
+            vec![self.line(before), self.line(event.item), self.operation(write.operation)];
+        self.report(Rule::Split, format!("showed the changes of one transaction {how}"), evidence);
     }
 }

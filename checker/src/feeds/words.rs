@@ -1,9 +1,9 @@
 //! Feeds and their events in sentences.
 
+use super::context::Context;
 use crate::escape::visible;
-use crate::history::History;
 use crate::history::feeds::{Content, Item, Opening, What};
-use crate::history::operation::Operation;
+use crate::seconds::with_digits;
 
 /// Longest name or value in a sentence, in characters.
 const CHARS_MAX: usize = 60;
@@ -19,13 +19,22 @@ pub(super) fn feed(opening: &Opening) -> String {
     format!("the feed of {}{}", visible(&opening.process, CHARS_MAX), node.unwrap_or_default())
 }
 
+pub(super) fn key(context: &Context<'_>, key: u32) -> String {
+    visible(context.written.names.key_name(key), CHARS_MAX)
+}
+
 /// `` `k3` = 17 at revision 12 ``.
-pub(super) fn change(history: &History, key: u32, value: Content, revision: Option<i64>) -> String {
-    let feeds = &history.feeds;
-    let key = visible(feeds.keys.get(key as usize).unwrap_or_default(), CHARS_MAX);
+pub(super) fn change(
+    context: &Context<'_>,
+    changed: u32,
+    value: Content,
+    revision: Option<i64>,
+) -> String {
+    let key = key(context, changed);
     let what = match value {
         Content::Null => format!("the delete of `{key}`"),
-        value => format!("`{key}` = {}", visible(&feeds.shown(value), CHARS_MAX)),
+        Content::UNSTATED => format!("a change of `{key}`"),
+        _ => format!("`{key}` = {}", visible(&context.written.names.value_text(value), CHARS_MAX)),
     };
     match revision {
         Some(revision) => format!("{what} at revision {revision}"),
@@ -33,19 +42,29 @@ pub(super) fn change(history: &History, key: u32, value: Content, revision: Opti
     }
 }
 
-/// What a line of a feed says.
-pub(super) fn item(history: &History, item: &Item) -> String {
-    let what = match item.what {
-        What::Event { key, value, .. } => change(history, key, value, item.revision),
+/// What an event or a bookmark says.
+pub(super) fn event(context: &Context<'_>, item: &Item) -> String {
+    match item.what {
+        What::Event { key, value, .. } => change(context, key, value, item.revision),
         What::Bookmark => format!("the bookmark at {}", item.revision.unwrap_or_default()),
-    };
-    format!("line {}: {what}", item.line)
+    }
+}
+
+/// The same with its line.
+pub(super) fn item(context: &Context<'_>, item: &Item) -> String {
+    format!("line {}: {}", item.line, event(context, item))
+}
+
+/// The same with its line and time.
+pub(super) fn arrival(context: &Context<'_>, arrived: &Item) -> String {
+    format!("{} came at {}", item(context, arrived), with_digits(arrived.time_ns, 6))
 }
 
 /// What a client did, and when.
-pub(super) fn operation(history: &History, operation: &Operation) -> String {
+pub(super) fn operation(context: &Context<'_>, number: u32) -> String {
+    let (history, operation) = (context.history, context.operation(number));
     let f = history.function(operation);
-    let value = if f == "read" || f == "get" {
+    let value = if matches!(f, "read" | "get" | "txn") {
         operation.observed().unwrap_or(operation.argument)
     } else {
         operation.argument
@@ -55,19 +74,11 @@ pub(super) fn operation(history: &History, operation: &Operation) -> String {
         .returned_ns()
         .map_or("never returned".to_owned(), |ns| format!("returned at {}", history.moment(ns, 6)));
     format!(
-        "line {}: {f}{} {} began at {} and {ended}",
+        "line {}: {}{} {} began at {} and {ended}",
         operation.invoke_line(),
+        visible(f, CHARS_MAX),
         key.unwrap_or_default(),
         visible(&history.shown_value(value), CHARS_MAX),
         history.moment(operation.invoked_ns, 6),
     )
-}
-
-/// What an operation wrote: `` `k3` = 17 ``.
-pub(super) fn written(history: &History, operation: &Operation) -> String {
-    let pair =
-        history.values.pair(operation.argument).filter(|_| history.function(operation) == "cas");
-    let value = pair.map_or(operation.argument, |(_, new)| new);
-    let key = visible(history.key(operation).unwrap_or_default(), CHARS_MAX);
-    format!("`{key}` = {}", visible(&history.shown_value(value), CHARS_MAX))
 }

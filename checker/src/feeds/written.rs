@@ -1,254 +1,387 @@
-//! When each written value came into force, from what clients did and saw.
+//! What clients wrote and when it took effect, and which writes an event may show.
 
-use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
+use std::cell::OnceCell;
 
+use rustc_hash::FxHashMap;
+
+use super::clock::{Clock, NEVER};
+use super::index::{BATCH, WriteIndex};
+use super::steps::{Step, Translator};
 use crate::history::History;
-use crate::history::feeds::{Content, content};
+use crate::history::feeds::{Content, Item, What};
 use crate::history::operation::{Operation, Outcome};
-use crate::history::parts::parts;
-use crate::history::values::ValueId;
 
-/// The value of one write.
+/// Stands for no operation or no group.
+pub(super) const NONE: u32 = u32::MAX;
+
+/// A write or delete of one key by an operation that did not fail.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Write {
-    /// The number of its key: one more than its place, and 0 for operations without a key.
-    pub(super) key: u32,
-    /// The place of the write among the operations.
-    pub(super) place: u32,
-    /// It came into force after this.
+    pub(super) value: Content,
+    /// It took effect at this time or later.
     pub(super) after_ns: u64,
-    /// It was in force by this, as it returned or was read; `None` if nobody knows that it was.
-    pub(super) by_ns: Option<u64>,
-    /// The operation that shows it.
-    pub(super) shown_by: u32,
-    /// The read of it that began last.
-    read: Option<u32>,
-    /// Whether other operations wrote the same to the same key.
-    is_repeated: bool,
-    /// Whether all that wrote it certainly failed.
-    pub(super) has_failed: bool,
+    /// It had taken effect by this time, as it returned or was read; [`NEVER`] if nobody knows.
+    pub(super) by_ns: u64,
+    pub(super) key: u32,
+    /// Its index in the history's operations.
+    pub(super) operation: u32,
+    /// The operation that gives `by_ns`.
+    pub(super) confirmed_by: u32,
+    /// The read of its value that began last, or [`NONE`].
+    pub(super) last_read: u32,
+    /// Its [`Group`], or [`NONE`].
+    pub(super) group: u32,
+    /// Whether an event with its key and value may show another change.
+    pub(super) is_ambiguous: bool,
+    /// Whether its transaction changes the key again.
+    pub(super) is_intermediate: bool,
+    /// Whether its transaction has other writes.
+    pub(super) has_siblings: bool,
+    /// Whether it certainly causes an event if it takes effect.
+    pub(super) causes_event: bool,
 }
 
-impl Write {
-    /// When a read of it began, at the latest, and which one.
-    pub(super) fn read_ns(&self, history: &History) -> Option<(u64, u32)> {
-        self.read.map(|place| (history.operations[place as usize].invoked_ns, place))
-    }
-
-    /// Whether it happened exactly once, if it happened.
-    fn is_certain(&self) -> bool {
-        !self.is_repeated && !self.has_failed
-    }
+/// What an operation saw of a key before it changed anything.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Read {
+    pub(super) value: Content,
+    pub(super) key: u32,
+    pub(super) operation: u32,
+    /// False if the key held any value but this one.
+    pub(super) is_equal: bool,
 }
 
-/// All written values of the history.
-pub(super) struct Written {
-    writes: Vec<Write>,
-    places: FxHashMap<Packed, u32>,
-    /// Writes by the time at which they began.
-    by_begin: Vec<u32>,
-    /// The same for each key.
-    by_key: Vec<Vec<u32>>,
-    /// The numbers of the feeds' keys here; `None` where no operation has the key.
-    keys: Vec<Option<u32>>,
-    /// Keys on which something else than reads and writes was done.
-    others: FxHashSet<u32>,
-    /// Whether something was done to the whole store.
-    whole: bool,
+/// Writes of one key that events cannot tell apart, in the order of their invocations.
+#[derive(Default)]
+pub(super) struct Group {
+    pub(super) writes: Vec<u32>,
+    /// For each of them, the highest `by_ns` up to it.
+    pub(super) latest_by_ns: Vec<u64>,
 }
 
-/// A key with a value in 12 bytes, in place of 24: there is one for each write.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct Packed([u32; 3]);
-
-impl Packed {
-    /// A history has far fewer than 2^30 keys.
-    fn of(key: u32, value: Content) -> Packed {
-        let (kind, bits) = match value {
-            Content::Null => (0, 0),
-            Content::Integer(integer) => (1, integer as u64),
-            Content::Text(number) => (2, u64::from(number)),
-        };
-        Packed([key << 2 | kind, bits as u32, (bits >> 32) as u32])
-    }
+/// How clients used a key.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct KeyUse {
+    pub(super) is_used: bool,
+    is_opaque: bool,
+    /// Whether one transaction writes it more than once.
+    pub(super) is_rewritten: bool,
+    /// The group of all its writes, if some event of it has no value.
+    pub(super) group: Option<u32>,
 }
 
-enum Deed {
-    Read(ValueId),
-    Write(ValueId),
-    /// It leaves no value, or says nothing.
-    Nothing,
-    Other,
+/// What an event shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Match {
+    /// A bookmark, or a change of a key whose changes are not known.
+    Uncompared,
+    /// A value that nobody wrote to the key.
+    Unwritten,
+    /// This write and no other.
+    Unique(u32),
+    /// One of the writes of this group.
+    Among(u32),
 }
 
-fn deed(history: &History, operation: &Operation) -> Deed {
-    match history.function(operation) {
-        "read" | "get" => match (operation.outcome, operation.observed()) {
-            (Outcome::Ok, Some(seen)) => Deed::Read(seen),
-            _ => Deed::Nothing,
-        },
-        "write" | "put" if operation.argument == ValueId::NULL => Deed::Nothing,
-        "write" | "put" => Deed::Write(operation.argument),
-        "delete" => Deed::Nothing,
-        "cas" => match history.values.pair(operation.argument) {
-            Some((_, ValueId::NULL)) => Deed::Nothing,
-            Some((_, new)) => Deed::Write(new),
-            None => Deed::Other,
-        },
-        _ => Deed::Other,
-    }
+/// All writes of a history.
+pub(super) struct Written<'a> {
+    pub(super) names: Translator<'a>,
+    /// In the order of their invocations; those of a transaction in its order.
+    pub(super) writes: Vec<Write>,
+    pub(super) reads: Vec<Read>,
+    pub(super) groups: Vec<Group>,
+    pub(super) keys: Vec<KeyUse>,
+    /// For each opening, what each of its items shows.
+    pub(super) matches: Vec<Vec<Match>>,
+    /// The first failed operation that tried to write a value to a key.
+    pub(super) failed: FxHashMap<(u32, Content), u32>,
+    by_key: OnceCell<Vec<Vec<u32>>>,
 }
 
-fn key_of(operation: &Operation) -> u32 {
-    operation.key.map_or(0, |key| key.index() as u32 + 1)
-}
-
-impl Written {
-    pub(super) fn of(history: &History) -> Written {
-        let feeds = &history.feeds;
-        let keys = feeds.keys.iter().map(|name| match history.keys.find(name) {
-            Some(place) => Some(place as u32 + 1),
-            None => name.is_empty().then_some(0),
-        });
-        let is_write = |operation: &&Operation| matches!(deed(history, operation), Deed::Write(_));
-        let n_writes = history.operations.iter().filter(is_write).count();
+impl<'a> Written<'a> {
+    /// `reads_hold` says that reads are linearizable, so that they tell when a write took effect.
+    pub(super) fn new(history: &'a History, clock: Clock<'_>, reads_hold: bool) -> Written<'a> {
         let mut written = Written {
-            writes: Vec::with_capacity(n_writes),
-            places: FxHashMap::with_capacity_and_hasher(n_writes, FxBuildHasher),
-            by_begin: Vec::new(),
-            by_key: vec![Vec::new(); history.keys.len() + 1],
-            keys: keys.collect(),
-            others: FxHashSet::default(),
-            whole: false,
+            names: Translator::new(history),
+            writes: Vec::with_capacity(history.operations.len()),
+            reads: Vec::new(),
+            groups: Vec::new(),
+            keys: Vec::new(),
+            matches: Vec::new(),
+            failed: FxHashMap::default(),
+            by_key: OnceCell::new(),
         };
-        // Texts that no event has get numbers past those that events have.
-        let mut texts: FxHashMap<String, u32> = FxHashMap::default();
-        let first = feeds.text_count();
-        let mut content_of = |value: ValueId| match value.integer() {
-            Some(integer) => Content::Integer(integer),
-            None => content(&history.value(value), |text| {
-                feeds.text_number(text).unwrap_or_else(|| {
-                    let next = (first + texts.len()) as u32;
-                    *texts.entry(text.to_owned()).or_insert(next)
-                })
-            }),
-        };
-        let has_parts = history.header.as_ref().and_then(parts).is_some();
-        let mut reads = Vec::new();
-        for (place, operation) in (0..).zip(&history.operations) {
-            match deed(history, operation) {
-                Deed::Read(seen) if seen != ValueId::NULL => reads.push((place, seen)),
-                Deed::Read(_) | Deed::Nothing => {}
-                Deed::Write(value) => written.take(place, operation, content_of(value)),
-                // Workloads that run side by side have keys of their own.
-                Deed::Other if operation.key.is_none() && has_parts => {}
-                Deed::Other if operation.key.is_none() && !history.keys.is_empty() => {
-                    written.whole = true;
-                }
-                Deed::Other => drop(written.others.insert(key_of(operation))),
+        written.collect(history, clock, reads_hold);
+        if !written.writes.is_sorted_by_key(|write| write.after_ns) {
+            written.writes.sort_by_key(|write| write.after_ns);
+        }
+        let index = written.group(history);
+        written.bound_by_reads(history, clock, &index);
+        let openings = history.feeds.openings.iter();
+        written.matches = openings.map(|it| written.find_all(&index, &it.items)).collect();
+        for group in &mut written.groups {
+            let mut latest_ns = 0;
+            for &write in &group.writes {
+                latest_ns = written.writes[write as usize].by_ns.max(latest_ns);
+                group.latest_by_ns.push(latest_ns);
             }
         }
-        for (place, seen) in reads {
-            written.take_read(history, place, content_of(seen));
-        }
-        written.sort();
+        written.decide_which_cause_events();
         written
     }
 
-    fn take(&mut self, place: u32, operation: &Operation, value: Content) {
-        let key = key_of(operation);
-        let has_failed = operation.outcome == Outcome::Fail;
-        let next = self.writes.len() as u32;
-        let known = *self.places.entry(Packed::of(key, value)).or_insert(next);
-        if known != next {
-            let write = &mut self.writes[known as usize];
-            write.is_repeated = true;
-            write.has_failed &= has_failed;
-            return;
+    fn collect(&mut self, history: &'a History, clock: Clock<'_>, reads_hold: bool) {
+        let is_recorded = history.is_recorded();
+        let mut doubted: Vec<usize> = history.doubts.iter().map(|doubt| doubt.place).collect();
+        doubted.sort_unstable();
+        let mut steps = Vec::new();
+        // For each key, the operation that wrote it last and the number of that write.
+        let mut last_writes: Vec<(u32, u32)> = Vec::new();
+        for (number, operation) in (0..).zip(&history.operations) {
+            steps.clear();
+            self.names.translate(operation, &mut steps);
+            self.keys.resize(self.names.key_count(), KeyUse::default());
+            last_writes.resize(self.keys.len(), (NONE, 0));
+            let is_txn = operation.key.is_none() && history.function(operation) == "txn";
+            // Beside other workloads, a transaction may have a weaker isolation level.
+            let uses_reads = reads_hold && !(is_txn && self.names.has_parts);
+            let is_doubted = doubted.binary_search(&(number as usize)).is_ok();
+            let first = self.writes.len();
+            for &(key, step) in &steps {
+                // A client program may keep the keys of transactions where its feeds do not look.
+                let is_elsewhere =
+                    is_recorded && is_txn && key as usize >= history.feeds.keys.len();
+                let usage = &mut self.keys[key as usize];
+                usage.is_used = true;
+                usage.is_opaque |= step == Step::Opaque || is_doubted || is_elsewhere;
+                let (writer, earlier) = last_writes[key as usize];
+                match step {
+                    Step::Read(value) | Step::ReadOther(value)
+                        if uses_reads && writer != number =>
+                    {
+                        let is_equal = step == Step::Read(value);
+                        self.reads.push(Read { value, key, operation: number, is_equal });
+                    }
+                    Step::Write(value) if operation.outcome == Outcome::Fail => {
+                        self.failed.entry((key, value)).or_insert(number);
+                    }
+                    Step::Write(value) => {
+                        if writer == number {
+                            usage.is_rewritten = true;
+                            let earlier = &mut self.writes[earlier as usize];
+                            if (earlier.value, value) == (Content::Null, Content::Null) {
+                                continue;
+                            }
+                            earlier.is_intermediate = true;
+                        }
+                        last_writes[key as usize] = (number, self.writes.len() as u32);
+                        self.writes.push(Write::new((number, operation), key, value, clock));
+                    }
+                    _ => {}
+                }
+            }
+            if self.writes.len() > first + 1 {
+                self.writes[first..].iter_mut().for_each(|write| write.has_siblings = true);
+            }
         }
-        self.writes.push(Write {
-            key,
-            place,
-            after_ns: operation.invoked_ns,
-            by_ns: operation.returned_ns().filter(|_| operation.outcome == Outcome::Ok),
-            shown_by: place,
-            read: None,
-            is_repeated: false,
-            has_failed,
+        self.keys.resize(self.names.key_count(), KeyUse::default());
+    }
+
+    /// Finds the writes that events cannot tell apart.
+    fn group(&mut self, history: &History) -> WriteIndex {
+        for item in history.feeds.openings.iter().flat_map(|opening| &opening.items) {
+            if let What::Event { key, value: Content::UNSTATED, .. } = item.what {
+                self.keys[key as usize].group.get_or_insert_with(|| add_group(&mut self.groups));
+            }
+        }
+        let mut index = WriteIndex::with_capacity(self.writes.len());
+        for number in 0..self.writes.len() as u32 {
+            if (number as usize).is_multiple_of(BATCH) {
+                index.prefetch(self.writes[number as usize..].iter().map(|it| (it.key, it.value)));
+            }
+            let first = index.insert(&self.writes, number);
+            let Write { key, value, .. } = self.writes[number as usize];
+            let is_ambiguous = first != number || self.may_predate_recording(value);
+            let of_key = self.keys[key as usize].group;
+            if !is_ambiguous && of_key.is_none() {
+                continue;
+            }
+            if self.writes[first as usize].group == NONE {
+                let group = of_key.unwrap_or_else(|| add_group(&mut self.groups));
+                self.writes[first as usize].group = group;
+                self.groups[group as usize].writes.push(first);
+            }
+            let group = self.writes[first as usize].group;
+            if first != number {
+                self.groups[group as usize].writes.push(number);
+            }
+            for write in [first, number] {
+                let write = &mut self.writes[write as usize];
+                (write.group, write.is_ambiguous) = (group, is_ambiguous);
+            }
+        }
+        index
+    }
+
+    /// Whether an event with this value may be older than the recording although a client wrote it.
+    pub(super) fn may_predate_recording(&self, value: Content) -> bool {
+        [Content::Null, Content::UNSTATED, self.names.initial].contains(&value)
+    }
+
+    fn bound_by_reads(&mut self, history: &History, clock: Clock<'_>, index: &WriteIndex) {
+        for read in self.reads.iter().filter(|read| read.is_equal) {
+            let Some(write) = index.find(&self.writes, read.key, read.value) else { continue };
+            let write = &mut self.writes[write as usize];
+            let operation = &history.operations[read.operation as usize];
+            let returned_ns = clock.returned(operation);
+            if write.is_ambiguous || returned_ns == NEVER || returned_ns < write.after_ns {
+                continue;
+            }
+            if returned_ns < write.by_ns {
+                (write.by_ns, write.confirmed_by) = (returned_ns, read.operation);
+            }
+            let last = history.operations.get(write.last_read as usize);
+            if last.is_none_or(|last| last.invoked_ns <= operation.invoked_ns) {
+                write.last_read = read.operation;
+            }
+        }
+    }
+
+    fn find_all(&self, index: &WriteIndex, items: &[Item]) -> Vec<Match> {
+        let mut matches = Vec::with_capacity(items.len());
+        for batch in items.chunks(BATCH) {
+            index.prefetch(batch.iter().filter_map(|item| match item.what {
+                What::Event { key, value, .. } => Some((key, value)),
+                What::Bookmark => None,
+            }));
+            matches.extend(batch.iter().map(|item| self.find(index, item)));
+        }
+        matches
+    }
+
+    fn find(&self, index: &WriteIndex, item: &Item) -> Match {
+        let What::Event { key, value, .. } = item.what else { return Match::Uncompared };
+        if !self.is_compared(key) {
+            return Match::Uncompared;
+        }
+        if let (Content::UNSTATED, Some(group)) = (value, self.keys[key as usize].group) {
+            return Match::Among(group);
+        }
+        match index.find(&self.writes, key, value) {
+            None => Match::Unwritten,
+            Some(number) => match &self.writes[number as usize] {
+                write if write.is_ambiguous => Match::Among(write.group),
+                _ => Match::Unique(number),
+            },
+        }
+    }
+
+    /// Some stores send only the last change of a key in a transaction, so the others are owed only
+    /// if a feed shows such a change. A delete is owed only if the key certainly had a value.
+    fn decide_which_cause_events(&mut self) {
+        let is_intermediate = |found: &Match| matches!(found, Match::Unique(write) if self.writes[*write as usize].is_intermediate);
+        let sends_intermediate = self.keys.iter().any(|key| key.is_rewritten)
+            && self.matches.iter().flatten().any(is_intermediate);
+        let mut deletes: FxHashMap<u32, Vec<u32>> = FxHashMap::default();
+        for number in 0..self.writes.len() {
+            let is_compared = self.is_compared(self.writes[number].key);
+            let write = &mut self.writes[number];
+            write.causes_event = is_compared && (sends_intermediate || !write.is_intermediate);
+            if write.value == Content::Null {
+                deletes.entry(write.key).or_default().push(number as u32);
+            }
+        }
+        for (key, deletes) in deletes {
+            for delete in self.deletes_of_possibly_absent(key, &deletes) {
+                self.writes[delete as usize].causes_event = false;
+            }
+        }
+    }
+
+    /// Those deletes of a key before which it may have been absent: no write certainly came before
+    /// them, or another delete may have come after the last such write.
+    fn deletes_of_possibly_absent(&self, key: u32, deletes: &[u32]) -> Vec<u32> {
+        let write = |number: &u32| &self.writes[*number as usize];
+        let puts = self.of_key(key).iter().map(write);
+        let puts = puts.filter(|put| put.value != Content::Null && !put.is_intermediate);
+        // By `by_ns`, each with the latest invocation up to it.
+        let mut puts: Vec<(u64, u64)> = puts.map(|put| (put.by_ns, put.after_ns)).collect();
+        puts.sort_unstable();
+        for next in 1..puts.len() {
+            puts[next].1 = puts[next].1.max(puts[next - 1].1);
+        }
+        let mut latest = LatestTwo::default();
+        let running = deletes.iter().map(|delete| {
+            latest.add(write(delete).by_ns);
+            latest
         });
-    }
-
-    fn take_read(&mut self, history: &History, place: u32, seen: Content) {
-        let operation = &history.operations[place as usize];
-        let (Some(&write), Some(returned_ns)) =
-            (self.places.get(&Packed::of(key_of(operation), seen)), operation.returned_ns())
-        else {
-            return;
+        let running: Vec<LatestTwo> = running.collect();
+        let may_be_absent = |number: &&u32| {
+            let delete = write(number);
+            let n_before = puts.partition_point(|&(by_ns, _)| by_ns < delete.after_ns);
+            let n_begun = deletes.partition_point(|other| write(other).after_ns <= delete.by_ns);
+            let other_ns = running[n_begun.saturating_sub(1)].without(delete.by_ns);
+            puts[..n_before].last().is_none_or(|&(_, put_ns)| other_ns >= Some(put_ns))
         };
-        let write = &mut self.writes[write as usize];
-        if write.by_ns.is_none_or(|by_ns| returned_ns < by_ns) {
-            (write.by_ns, write.shown_by) = (Some(returned_ns), place);
+        deletes.iter().filter(may_be_absent).copied().collect()
+    }
+
+    /// Whether clients used a key, and all that they did to it is understood.
+    pub(super) fn is_compared(&self, key: u32) -> bool {
+        let usage = self.keys[key as usize];
+        usage.is_used && !usage.is_opaque && self.names.opaque_for_all.is_none()
+    }
+
+    /// The writes of one key, in the order of their invocations.
+    pub(super) fn of_key(&self, key: u32) -> &[u32] {
+        let by_key = self.by_key.get_or_init(|| {
+            let mut by_key = vec![Vec::new(); self.keys.len()];
+            for (number, write) in (0..).zip(&self.writes) {
+                by_key[write.key as usize].push(number);
+            }
+            by_key
+        });
+        &by_key[key as usize]
+    }
+}
+
+impl Write {
+    fn new(operation: (u32, &Operation), key: u32, value: Content, clock: Clock<'_>) -> Write {
+        let (number, operation) = operation;
+        Write {
+            value,
+            after_ns: clock.invoked(operation),
+            by_ns: clock.returned(operation),
+            key,
+            operation: number,
+            confirmed_by: number,
+            last_read: NONE,
+            group: NONE,
+            is_ambiguous: false,
+            is_intermediate: false,
+            has_siblings: false,
+            causes_event: false,
         }
-        let last = write.read_ns(history).max(Some((operation.invoked_ns, place)));
-        write.read = last.map(|(_, place)| place);
+    }
+}
+
+fn add_group(groups: &mut Vec<Group>) -> u32 {
+    groups.push(Group::default());
+    groups.len() as u32 - 1
+}
+
+/// The two highest of some times.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct LatestTwo([Option<u64>; 2]);
+
+impl LatestTwo {
+    pub(super) fn add(&mut self, time_ns: u64) {
+        let [first, second] = self.0;
+        self.0 = [first.max(Some(time_ns)), second.max(first.min(Some(time_ns)))];
     }
 
-    fn sort(&mut self) {
-        let mut by_begin: Vec<u32> = (0..self.writes.len() as u32).collect();
-        by_begin.sort_by_key(|&write| self.writes[write as usize].after_ns);
-        for &write in &by_begin {
-            self.by_key[self.writes[write as usize].key as usize].push(write);
-        }
-        self.by_begin = by_begin;
-    }
-
-    /// Whether all that is done to this key are reads and writes.
-    fn is_plain(&self, key: u32) -> bool {
-        !self.whole && !self.others.contains(&key)
-    }
-
-    /// The one write that an event shows, if there is exactly one.
-    pub(super) fn of_event(&self, key: u32, value: Content) -> Option<(u32, &Write)> {
-        let key = self.keys[key as usize].filter(|&key| self.is_plain(key))?;
-        let place = *self.places.get(&Packed::of(key, value))?;
-        Some((place, &self.writes[place as usize])).filter(|(_, write)| write.is_certain())
-    }
-
-    /// Whether clients write to this key of an event, and nobody ever wrote this value to it, or
-    /// each write of it certainly failed.
-    pub(super) fn is_invented(&self, key: u32, value: Content) -> bool {
-        let Some(key) = self.keys[key as usize] else { return false };
-        if value == Content::Null || !self.is_plain(key) || self.by_key[key as usize].is_empty() {
-            return false;
-        }
-        self.places
-            .get(&Packed::of(key, value))
-            .is_none_or(|&write| self.writes[write as usize].has_failed)
-    }
-
-    /// The write that failed, if that is what an event shows.
-    pub(super) fn failed(&self, key: u32, value: Content) -> Option<&Write> {
-        let place = *self.places.get(&Packed::of(self.keys[key as usize]?, value))?;
-        Some(&self.writes[place as usize]).filter(|write| write.has_failed)
-    }
-
-    /// How many there are.
-    pub(super) fn count(&self) -> usize {
-        self.writes.len()
-    }
-
-    /// The writes that certainly happened once and began after `from_ns`, of one key or of all.
-    pub(super) fn since(
-        &self,
-        key: Option<u32>,
-        from_ns: u64,
-    ) -> impl Iterator<Item = (u32, &Write, u64)> {
-        let all = key.map_or(&self.by_begin, |key| &self.by_key[key as usize]);
-        let begin = all.partition_point(|&write| self.writes[write as usize].after_ns <= from_ns);
-        all[begin..].iter().filter_map(|&place| {
-            let write = &self.writes[place as usize];
-            let by_ns = write.by_ns.filter(|_| write.is_certain() && self.is_plain(write.key))?;
-            Some((place, write, by_ns))
-        })
+    /// The highest of the others, given one of the times.
+    pub(super) fn without(self, time_ns: u64) -> Option<u64> {
+        self.0[usize::from(self.0[0] == Some(time_ns))]
     }
 }

@@ -15,15 +15,17 @@
 use std::borrow::Cow;
 
 use rustc_hash::FxHashMap;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::line::{Actor, Text};
 use super::names::Names;
 
+mod fast_event;
 mod lines;
 mod revision;
 
+pub(super) use self::fast_event::FastEvent;
 use self::revision::{Bookmark, Closed, Opened, Revision};
 
 /// All feeds of a history.
@@ -137,6 +139,11 @@ pub enum Content {
     Text(u32),
 }
 
+impl Content {
+    /// The value of an event that has none: it may be any change of its key.
+    pub(crate) const UNSTATED: Content = Content::Text(u32::MAX);
+}
+
 /// The text of a value of JSON that is neither null nor an integer.
 pub(crate) fn content(json: &str, mut number: impl FnMut(&str) -> u32) -> Content {
     let integer = |text: &str| {
@@ -198,10 +205,15 @@ struct Line<'a> {
 struct Change<'a> {
     #[serde(borrow, default)]
     key: Option<Text<'a>>,
-    #[serde(borrow, default)]
+    #[serde(borrow, default, deserialize_with = "even_if_null")]
     value: Option<&'a RawValue>,
     #[serde(default)]
     revision: Option<Revision>,
+}
+
+/// A null is a delete, which a missing value is not.
+fn even_if_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
+    <&RawValue>::deserialize(from).map(Some)
 }
 
 /// Whether a line may be one of a feed. Cheap, and sure only where it says no.
@@ -251,11 +263,7 @@ impl Feeds {
             opening.from = line.from.map(|from| from.0);
             opening.node = line.node.as_ref().map(owned);
         }
-        let place = match self.latest.get(&*process) {
-            Some(&place) if self.openings[place].closed.is_none() => place,
-            // Nobody knows what it shows.
-            _ => self.open(&process, number, None),
-        };
+        let place = self.current_opening(&process, number);
         if let Some(opened) = line.opened {
             self.openings[place].opened = Some((line.time, opened.revision));
         }
@@ -277,6 +285,47 @@ impl Feeds {
             self.openings[place].closed = Some(end);
         }
         Ok(true)
+    }
+
+    /// The opening to which a line of this process belongs.
+    #[inline]
+    fn current_opening(&mut self, process: &str, line: u64) -> usize {
+        match self.latest.get(process) {
+            Some(&place) if self.openings[place].closed.is_none() => place,
+            // Nobody knows what it shows.
+            _ => self.open(process, line, None),
+        }
+    }
+
+    /// The value with this JSON text.
+    fn intern(&mut self, json: &str) -> Content {
+        content(json, |text| self.texts.intern(text) as u32)
+    }
+
+    /// Replaces the values of events. `replacement` gives the JSON text of the new one, or none.
+    pub(super) fn replace_values(&mut self, replacement: impl Fn(&str) -> Option<String>) {
+        let mut replaced: FxHashMap<Content, Content> = FxHashMap::default();
+        let mut openings = std::mem::take(&mut self.openings);
+        for item in openings.iter_mut().flat_map(|opening| &mut opening.items) {
+            if let What::Event { value, .. } = &mut item.what {
+                *value = *replaced.entry(*value).or_insert_with(|| {
+                    let Some(json) = self.json(*value) else { return *value };
+                    replacement(&json).map_or(Content::UNSTATED, |json| self.intern(&json))
+                });
+            }
+        }
+        self.openings = openings;
+    }
+
+    /// A value as JSON text; `None` for a delete and for an event without a value.
+    pub(super) fn json(&self, value: Content) -> Option<String> {
+        if [Content::Null, Content::UNSTATED].contains(&value) {
+            return None;
+        }
+        let text = self.shown(value);
+        let is_json = text != "null" && serde_json::from_str::<&RawValue>(&text).is_ok();
+        let is_bare = is_json && text.trim() == text && !text.starts_with('"');
+        Some(if is_bare { text.into_owned() } else { serde_json::Value::from(text).to_string() })
     }
 
     fn open(&mut self, process: &str, line: u64, filter: Option<Filter>) -> usize {
@@ -303,10 +352,7 @@ impl Feeds {
         place: Option<u32>,
     ) {
         let key = self.keys.intern(event.key.as_ref().map_or("", Text::as_str)) as u32;
-        let texts = &mut self.texts;
-        let value = event
-            .value
-            .map_or(Content::Null, |value| content(value.get(), |text| texts.intern(text) as u32));
+        let value = event.value.map_or(Content::UNSTATED, |value| self.intern(value.get()));
         let what = What::Event { key, value, place };
         let revision = event.revision.map(|revision| revision.0);
         self.openings[opening].items.push(Item { time_ns, revision, line: short(line), what });
@@ -315,6 +361,11 @@ impl Feeds {
     /// The number of a text, if an event has it.
     pub(crate) fn text_number(&self, text: &str) -> Option<u32> {
         self.texts.find(text).map(|place| place as u32)
+    }
+
+    /// The values of events that are neither integers nor null.
+    pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
+        self.texts.iter()
     }
 
     /// How many texts the events have.

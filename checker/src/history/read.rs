@@ -15,6 +15,7 @@ use super::error::{ReadError, ReadErrorKind};
 use super::event::{Event, EventType};
 use super::extra_fields::other_fields;
 use super::fast_line::FastLine;
+use super::feeds::FastEvent;
 use super::line::{Actor, EVENT_FIELDS, ErrorNote, Json, Line, UNNAMED};
 use super::mark::Header;
 use super::pairing::Pairing;
@@ -74,16 +75,25 @@ pub(super) struct Reader {
     begun: bool,
 }
 
+/// A line of the usual spelling.
+pub(super) enum Row {
+    Operation(FastLine),
+    Event(FastEvent),
+}
+
 impl LineReader for Reader {
-    type Row = FastLine;
+    type Row = Row;
 
     const LINE_BYTES_USUAL: usize = 90;
 
-    fn parse(piece: &[u8], begin: usize) -> Option<(FastLine, usize)> {
-        FastLine::parse(piece, begin)
+    fn parse(piece: &[u8], begin: usize) -> Option<(Row, usize)> {
+        match FastLine::parse(piece, begin) {
+            Some((line, end)) => Some((Row::Operation(line), end)),
+            None => FastEvent::parse(piece, begin).map(|(event, end)| (Row::Event(event), end)),
+        }
     }
 
-    fn take_rows(&mut self, piece: &[u8], rows: &[FastLine]) -> Result<(), ReadError> {
+    fn take_rows(&mut self, piece: &[u8], rows: &[Row]) -> Result<(), ReadError> {
         // To look at all bytes once is faster than at each name, unless few lines are taken.
         let are_most = 2 * rows.len() * Self::LINE_BYTES_USUAL >= piece.len();
         let whole = are_most.then(|| std::str::from_utf8(piece).ok()).flatten();
@@ -91,6 +101,13 @@ impl LineReader for Reader {
             self.begun = true;
             self.history.lines += 1;
             let number = self.history.lines;
+            let row = match row {
+                Row::Operation(row) => row,
+                Row::Event(event) => {
+                    event.add_to(&mut self.history.feeds, (piece, whole), number);
+                    continue;
+                }
+            };
             let line = row.line(piece, whole);
             if line.kind == EventType::Info && self.pairing.has_nothing_open(row.process) {
                 let event = line.mark(row.process);

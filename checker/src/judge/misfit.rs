@@ -147,7 +147,11 @@ pub(super) fn unless_misfit(
             all.fields.option_with(["add=write".to_owned()])
         )
     });
-    let named = format!("if it is a {} after all, `--model {}` shows the violation", model.noun(), model.name());
+    let named = format!(
+        "if it is a {} after all, `--model {}` shows the violation",
+        model.noun(),
+        model.name()
+    );
     let evidence = as_set.into_iter().chain([OWN_MODEL.to_owned(), named]);
     let findings = vec![RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(evidence)];
     Judgement { verdict: Verdict::Unknown, findings, witness: None, notes: rest.notes, ..judgement }

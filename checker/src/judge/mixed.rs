@@ -54,6 +54,11 @@ pub(super) fn judged(
     Some(Judged { findings, ..main })
 }
 
+/// Whether several workloads ran side by side.
+pub(super) fn has_workloads(history: &History) -> bool {
+    history.header.as_ref().is_some_and(|header| header.extra.contains_key(PARTS))
+}
+
 /// The findings of all workloads, each with its name. Those that hold are one.
 fn merged(all: &mut [(Part, Judged)]) -> Vec<RuleFinding> {
     let mut findings = Vec::new();

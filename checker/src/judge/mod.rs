@@ -193,10 +193,12 @@ fn with_all_rules(
     if let Traces::AtHand(at_hand) = traces {
         findings.extend(traces::findings(history, timeline, at_hand));
     }
-    let reads_hold = findings.iter().all(|finding| finding.verdict == Verdict::Valid);
+    let reads_hold = findings.iter().all(|finding| finding.verdict == Verdict::Valid)
+        && (levels.as_ref().is_none_or(is_strict) || mixed::has_workloads(history));
     let upkeep = [readiness::findings(timeline), heal::findings(timeline)].concat();
     let restless = readiness::restless(timeline, &upkeep);
-    findings.extend(feeds::findings(history, reads_hold, restless.as_deref()));
+    let of_feeds = feeds::judge(history, reads_hold, restless.as_deref());
+    findings.extend(of_feeds.findings);
     findings.extend(crash::findings(timeline));
     findings.extend(logs::findings(history, timeline));
     findings.extend(upkeep);
@@ -207,7 +209,7 @@ fn with_all_rules(
             finding.message += &format!(", but {doubt}");
         }
     }
-    let mut notes = notes(history, timeline, traces);
+    let mut notes = [of_feeds.notes, notes(history, timeline, traces)].concat();
     match history.header.as_ref().zip(Account::of(history, timeline)) {
         None => findings.extend(vacuity::of_nothing(history)),
         Some((header, account)) => {
@@ -241,6 +243,13 @@ fn with_all_rules(
         levels,
         notes,
     }
+}
+
+/// Whether transactions are strictly serializable, and no weaker level was asked for.
+fn is_strict(levels: &Levels) -> bool {
+    let strict = Level::STRICT_SERIALIZABLE;
+    levels.holds(strict) == Some(true)
+        && levels.promised.or(levels.asked).is_none_or(|level| level == strict)
 }
 
 /// What clients saw, judged.
@@ -316,7 +325,6 @@ fn confirmed(
 
 fn notes(history: &History, timeline: &Timeline, traces: Traces<'_>) -> Vec<String> {
     let mut notes = Vec::new();
-    notes.extend(feeds::note(history));
     notes.extend(ending::stopped_online(timeline));
     notes.extend(reach::outside_the_fault_model(history));
     notes.extend(reach::left_out(history));

@@ -26,6 +26,7 @@ mod pack;
 pub(crate) mod page;
 mod plan;
 mod proof;
+mod proof_gaps;
 mod refusal;
 mod replay;
 mod run;

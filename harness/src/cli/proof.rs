@@ -22,6 +22,7 @@ use squall_checker::transactions::data::Transactions;
 use squall_checker::transactions::{Level, LevelProof, all_of, replay as replay_level};
 use squall_checker::verdict::Verdict;
 
+use super::proof_gaps::{gaps, left_out_of_transactions};
 use crate::codec;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
@@ -218,8 +219,9 @@ pub(super) fn verify(
     {
         return Err(wrong(path, 1, &format!("there is no model `{}`", header.model)));
     }
-    let history = history_file::read(history_path, reading)?;
-    let name = HistoryName::of(history_path, &history)?;
+    let readings = history_file::understand(history_path, reading)?;
+    let history = &readings.main.history;
+    let name = HistoryName::of(history_path, history)?;
     if header.history != name {
         let what = format!(
             "its history has {} bytes, {} operations and checksum {}; `{}` has {} bytes, {} operations and checksum {}",
@@ -233,13 +235,20 @@ pub(super) fn verify(
         );
         return Err(wrong(path, 1, &what));
     }
-    let begins_empty = history.header.is_some() || reading.names_initial();
-    let (verdict, what) = if header.model == WORKLOADS {
-        replay_workloads(path, &history, level, &lines)?
+    let begins_empty = readings.initial_is_known;
+    let (mut verdict, mut what) = if header.model == WORKLOADS {
+        replay_workloads(path, history, level, &lines)?
     } else {
         let said = (header.model.as_str(), header.named.as_deref());
-        replay_one(path, (&history, begins_empty), said, level, &lines)?
+        replay_one(path, (history, begins_empty), said, level, &lines)?
     };
+    if verdict != Verdict::Invalid {
+        let model = ModelChoice::named(header.named.as_ref().unwrap_or(&header.model));
+        for gap in gaps(&readings, model, level) {
+            verdict = Verdict::Unknown;
+            what.push_str(&format!("\n  left open: {gap}"));
+        }
+    }
     let (word, code) = match verdict {
         Verdict::Valid => ("PROVED VALID", exit::VALID),
         Verdict::Invalid => ("PROVED INVALID", exit::INVALID),
@@ -316,7 +325,13 @@ fn replay_one(
             Some(model) => all.with_additions_as(model == ModelChoice::Counter),
             None => all,
         };
-        return replay_levels(path, &all, level.or(of_store), lines);
+        let (verdict, what) = replay_levels(path, &all, level.or(of_store), lines)?;
+        return Ok(match left_out_of_transactions(history, begins_empty) {
+            Some(gap) if verdict != Verdict::Invalid => {
+                (Verdict::Unknown, format!("{what}\n  left open: {gap}"))
+            }
+            _ => (verdict, what),
+        });
     };
     let returned = as_judged(history, model);
     let proofs: Vec<ObjectProof> = parsed(path, lines)?;

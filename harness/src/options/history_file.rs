@@ -144,11 +144,6 @@ impl HistoryArgs {
         if self.meaning.strict { names.strict() } else { names }
     }
 
-    /// Whether the user said what the store held before the first operation.
-    pub(crate) fn names_initial(&self) -> bool {
-        self.meaning.init.is_some()
-    }
-
     /// Whether the user said that registers begin with nothing.
     pub(crate) fn begins_empty(&self) -> bool {
         self.meaning.init.is_some() && self.meaning.init == EdnValue::parse("nil")

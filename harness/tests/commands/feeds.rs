@@ -114,3 +114,54 @@ fn feeds_survive_the_binary_form_of_a_history() {
         assert!(!judged.stderr.contains("ignored"), "{}", judged.text());
     }
 }
+
+/// A write and a read of it, after this header.
+fn write_and_read(header: &str) -> String {
+    format!(
+        r#"{header}
+{{"time":10,"type":"invoke","process":0,"f":"write","key":"a","value":1}}
+{{"time":11,"type":"ok","process":0,"f":"write","key":"a","value":1}}
+{{"time":20,"type":"invoke","process":1,"f":"read","key":"a","value":null}}
+{{"time":21,"type":"ok","process":1,"f":"read","key":"a","value":1}}
+"#
+    )
+}
+
+#[test]
+fn an_unknown_promise_is_a_usage_error() {
+    let squall = Squall::new();
+    let text = write_and_read(r#"{"squall_history":1,"feeds":"at_least_once"}"#);
+    fs::write(squall.folder().join("history.jsonl"), text).expect("a file");
+    let said = squall.run(&["check", "history.jsonl"]);
+    assert_eq!(exit_code(&said), 254, "{}", said.text());
+    assert!(said.stderr.contains("`at_least_once`"), "{}", said.text());
+}
+
+#[test]
+fn a_proof_leaves_open_what_it_does_not_cover() {
+    let squall = Squall::new();
+    let plain = write_and_read(r#"{"squall_history":1}"#);
+    let feed = r#"{"time":30,"type":"feed","process":"w","event":{"key":"a","value":1}}"#;
+    let doubted = r#"{"time":30,"type":"invoke","process":0,"f":"write","key":"a","value":2}
+{"time":31,"type":"ok","process":0,"f":"write","key":"a","value":3}"#;
+    let parts = json!([
+        { "workload": "register", "seats": [[0, 2]] },
+        { "workload": "set", "seats": [[2, 3]], "unpromised": true },
+    ]);
+    let mixed =
+        write_and_read(&json!({ "squall_history": 1, "seats": 3, "parts": parts }).to_string());
+    let addition = r#"{"time":30,"type":"invoke","process":2,"f":"add","key":"s","value":2}
+{"time":31,"type":"ok","process":2,"f":"add","key":"s","value":2}"#;
+    for (text, code, words) in [
+        (plain.clone(), 0, "PROVED VALID"),
+        (format!("{plain}{feed}\n"), 2, "left open: change feeds"),
+        (format!("{plain}{doubted}\n"), 2, "line 7"),
+        (format!("{mixed}{addition}\n"), 2, "left open: the workload set"),
+    ] {
+        fs::write(squall.folder().join("history.jsonl"), text).expect("a file");
+        squall.run(&["check", "history.jsonl", "--proof", "proof.jsonl"]);
+        let said = squall.run(&["check", "history.jsonl", "--verify", "proof.jsonl"]);
+        assert_eq!(exit_code(&said), code, "{}", said.text());
+        assert!(said.stdout.contains(words), "{}", said.text());
+    }
+}

@@ -133,15 +133,13 @@ fn unknown_fields_are_listed_with_the_verdict_or_refused() {
 fn neither_an_export_nor_a_proof_drops_an_expiry() {
     let squall = Squall::new();
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/foreign");
-    let [expiring, plain] = ["key-runs-out.jsonl", "put-with-expected-both-win.jsonl"].map(|name| data.join(name));
+    let [expiring, plain] =
+        ["key-runs-out.jsonl", "put-with-expected-both-win.jsonl"].map(|name| data.join(name));
     let (expiring, plain) = (expiring.to_str().unwrap(), plain.to_str().unwrap());
     // A condition on the value is a compare-and-set, which a proof can hold.
     assert_eq!(exit_code(&squall.run(&["check", plain, "--proof", "proof.jsonl"])), INVALID);
     assert_eq!(exit_code(&squall.run(&["check", plain, "--verify", "proof.jsonl"])), INVALID);
-    for arguments in [
-        &["export", expiring][..],
-        &["check", expiring, "--proof", "other.jsonl"],
-    ] {
+    for arguments in [&["export", expiring][..], &["check", expiring, "--proof", "other.jsonl"]] {
         let said = squall.run(arguments);
         assert_eq!(exit_code(&said), USAGE, "{}", said.text());
         assert!(said.stderr.contains("cannot express what `ttl` means"), "{}", said.text());

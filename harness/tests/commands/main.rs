@@ -8,6 +8,7 @@ mod client_programs;
 mod documents;
 mod feeds;
 mod fields;
+mod foreign_files;
 mod formats;
 mod interrupt;
 mod invariants;

@@ -1,8 +1,7 @@
 //! What healthy stores do, and no rule may accuse.
 
-use super::broken;
 use super::cases::{WRITES, with_feed};
-use crate::feeds::findings;
+use super::{broken, findings};
 use crate::history::History;
 use crate::verdict::Verdict;
 

@@ -1,14 +1,19 @@
 //! The rules on feeds, one by one and against brute force.
 
 mod cases;
+mod files;
 mod healthy;
 mod oracle;
 mod random;
 mod simulated;
 
-use super::findings;
 use crate::history::History;
+use crate::judge::RuleFinding;
 use crate::verdict::Verdict;
+
+fn findings(history: &History, reads_hold: bool, restless: Option<&str>) -> Vec<RuleFinding> {
+    super::judge(history, reads_hold, restless).findings
+}
 
 /// The messages of the rules that are broken.
 fn broken(lines: &str) -> Vec<String> {

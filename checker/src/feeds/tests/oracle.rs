@@ -1,141 +1,338 @@
-//! Whether any order of all operations explains what clients and feeds saw, by trying all of them.
+//! Whether any execution of a store explains what clients and feeds saw, by trying all of them.
+//!
+//! It shares nothing with the checker. It builds every log that the store may have had, with a time
+//! and a revision for each change, and then asks of each feed alone whether it may show that log.
 
-use super::simulated::{Feed, SILENCE, Sent, Story};
+use super::simulated::{Event, Feed, Line, Outcome, SILENT_FROM, Step, Story, Value};
 
-/// Whether some order does. It reasons neither by bounds nor by sums, only by looking.
-pub(super) fn is_possible(story: &Story) -> bool {
-    extend(story, &mut Vec::new())
-}
-
-fn extend(story: &Story, order: &mut Vec<usize>) -> bool {
-    let rest: Vec<usize> = (0..story.ops.len()).filter(|place| !order.contains(place)).collect();
-    if rest.iter().all(|&place| story.ops[place].returned.is_none()) && explains(story, order) {
-        return true;
-    }
-    rest.iter().any(|&next| {
-        let began = story.ops[next].began;
-        let is_free = rest.iter().all(|&other| {
-            other == next || story.ops[other].returned.is_none_or(|returned| returned >= began)
-        });
-        if !is_free || !reads_right(story, order, next) {
-            return false;
-        }
-        order.push(next);
-        let found = extend(story, order);
-        order.pop();
-        found
-    })
-}
-
-fn reads_right(story: &Story, order: &[usize], next: usize) -> bool {
-    let op = &story.ops[next];
-    let held = order
-        .iter()
-        .rev()
-        .map(|&place| &story.ops[place])
-        .find(|of| of.key == op.key && of.writes.is_some());
-    op.writes.is_some() || op.saw == held.and_then(|of| of.writes)
-}
-
-/// A change in the order, with its revision if a feed told it.
-struct Change {
-    key: u32,
-    value: i64,
-    began: u64,
-    /// By when it had certainly happened: it returned, or a feed showed it.
-    happened: Option<u64>,
+/// A change in the store's log.
+#[derive(Debug, Clone, Copy)]
+struct Entry {
+    operation: usize,
+    key: usize,
+    value: Value,
+    /// Whether it deletes a key that is absent.
+    is_idle: bool,
+    time: u64,
+    /// `None` while revisions are not chosen.
     revision: Option<i64>,
 }
 
-fn explains(story: &Story, order: &[usize]) -> bool {
-    let told = |value: i64, key: u32| -> Result<Option<i64>, ()> {
-        let mut found = None;
-        for (_, sent) in story.feeds.iter().flat_map(|feed| &feed.sent) {
-            match *sent {
-                Sent::Event { key: of, value: shown, revision }
-                    if story.has_revisions
-                        && (of, shown) == (key, value)
-                        && *found.get_or_insert(revision) != revision =>
-                {
-                    return Err(());
-                }
-                _ => {}
-            }
-        }
-        Ok(found)
-    };
-    let shown = |value: i64, key: u32| {
-        let sent = story.feeds.iter().flat_map(|feed| &feed.sent);
-        let is_it = |sent: &Sent| matches!(sent, Sent::Event { key: of, value: it, .. } if (*of, *it) == (key, value));
-        sent.filter(|(_, sent)| is_it(sent)).map(|(time, _)| *time).min()
-    };
-    let mut changes = Vec::new();
-    let mut last = i64::MIN;
-    for op in order.iter().map(|&place| &story.ops[place]) {
-        let Some(value) = op.writes else { continue };
-        let Ok(revision) = told(value, op.key) else { return false };
-        if revision.is_some_and(|revision| revision <= last) {
-            return false;
-        }
-        last = revision.unwrap_or(last);
-        changes.push(Change {
-            key: op.key,
-            value,
-            began: op.began,
-            happened: op.returned.into_iter().chain(shown(value, op.key)).min(),
-            revision,
-        });
-    }
-    story.feeds.iter().all(|feed| shows(story, feed, &changes))
-}
-
-fn shows(story: &Story, feed: &Feed, changes: &[Change]) -> bool {
-    let changes: Vec<&Change> =
-        changes.iter().filter(|change| feed.key.is_none_or(|key| key == change.key)).collect();
-    (0..=changes.len()).any(|first| {
-        let (before, rest) = changes.split_at(first);
-        before.iter().all(|change| may_be_before(story, feed, change)) && follows(story, feed, rest)
+pub(super) fn is_possible(story: &Story) -> bool {
+    [true, false].into_iter().any(|sends_intermediate| {
+        let walk = Walk { story, sends_intermediate };
+        (sends_intermediate || story.operations.iter().any(|it| it.function == "txn"))
+            && walk.extend(0, 0, [None; 2], &[])
     })
 }
 
-/// Whether a feed need not show a change that came before its first one.
-fn may_be_before(story: &Story, feed: &Feed, change: &Change) -> bool {
-    let from = feed.from.filter(|_| story.has_revisions);
-    let first = from.or(story.has_revisions.then_some(feed.at + 1));
-    let is_early = match (change.revision, first) {
-        (Some(revision), Some(first)) => revision < first,
-        _ => true,
-    };
-    is_early && change.began < feed.opened
+struct Walk<'a> {
+    story: &'a Story,
+    /// Whether the store sends a change that its own transaction overwrites.
+    sends_intermediate: bool,
 }
 
-fn follows(story: &Story, feed: &Feed, changes: &[&Change]) -> bool {
-    let from = feed.from.filter(|_| story.has_revisions).unwrap_or(i64::MIN);
-    let mut next = 0;
-    for &(_, sent) in &feed.sent {
-        match sent {
-            Sent::Event { key, value, revision } => {
-                let fits = changes.get(next).is_some_and(|change| {
-                    (change.key, change.value) == (key, value)
-                        && (!story.has_revisions || change.revision == Some(revision))
-                });
-                if !fits || (story.has_revisions && revision < from) {
-                    return false;
-                }
-                next += 1;
+impl Walk<'_> {
+    /// Tries every next operation, at every time that matters.
+    fn extend(&self, done: u32, now: u64, store: [Value; 2], log: &[Entry]) -> bool {
+        let story = self.story;
+        let rest = || story.operations.iter().enumerate().filter(|(it, _)| done & 1 << it == 0);
+        let owed = rest().filter(|(_, operation)| operation.outcome == Outcome::Ok);
+        let deadline = owed.map(|(_, operation)| operation.returned).min();
+        if deadline.is_none()
+            && shows_all(story, log)
+            && with_revisions(story, &mut log.to_vec(), 0)
+        {
+            return true;
+        }
+        rest().filter(|(_, it)| it.outcome != Outcome::Fail).any(|(number, operation)| {
+            let times = [now.max(operation.invoked), SILENT_FROM];
+            let mut times = times.into_iter().filter(|time| deadline.is_none_or(|it| *time <= it));
+            times.any(|time| {
+                self.apply(number, time, store).is_some_and(|(store, variants)| {
+                    let longer = |entries: &Vec<Entry>| [log, entries].concat();
+                    variants
+                        .iter()
+                        .any(|it| self.extend(done | 1 << number, time, store, &longer(it)))
+                })
+            })
+        })
+    }
+
+    /// The store after an operation, and all that it may add to the log; `None` if a read differs.
+    fn apply(
+        &self,
+        number: usize,
+        time: u64,
+        before: [Value; 2],
+    ) -> Option<([Value; 2], Vec<Vec<Entry>>)> {
+        let operation = &self.story.operations[number];
+        let (mut store, mut variants) = (before, vec![Vec::new()]);
+        let has_results = operation.outcome == Outcome::Ok || operation.function == "cas";
+        let mut steps = operation.steps.clone();
+        steps.dedup_by(|next, step| next == step && matches!(step, Step::Write(_, None)));
+        for (index, step) in steps.iter().enumerate() {
+            let (key, value) = match *step {
+                Step::Read(key, value) if has_results && store[key] != value => return None,
+                Step::Read(..) => continue,
+                Step::Write(key, value) => (key, value),
+            };
+            let is_overwritten =
+                matches!(steps.get(index + 1), Some(Step::Write(it, _)) if *it == key);
+            if is_overwritten && !self.sends_intermediate {
+                continue;
             }
-            Sent::Bookmark(_) if !story.has_revisions => {}
-            Sent::Bookmark(at) => {
-                let is_later =
-                    |change: &&Change| change.revision.is_none_or(|revision| revision > at);
-                if !changes[next..].iter().all(is_later) {
-                    return false;
-                }
+            let is_idle = value.or(std::mem::replace(&mut store[key], value)).is_none();
+            if self.story.feeds.iter().all(|feed| feed.key.is_some_and(|only| only != key)) {
+                continue;
+            }
+            let without = if is_idle { variants.clone() } else { Vec::new() };
+            let entry = Entry { operation: number, key, value, is_idle, time, revision: None };
+            variants.iter_mut().for_each(|variant| variant.push(entry));
+            variants.extend(without);
+        }
+        Some((store, variants))
+    }
+}
+
+/// The events of a feed, each with its time, the highest bookmark before it, and whether it starts a
+/// message.
+fn events(feed: &Feed) -> Vec<(Event, u64, Option<i64>, bool)> {
+    let (mut all, mut bookmark) = (Vec::new(), None);
+    for (time, line) in &feed.lines {
+        match line {
+            Line::Bookmark(revision) => bookmark = bookmark.max(Some(*revision)),
+            Line::Events(events) => all.extend(
+                (0..)
+                    .zip(events)
+                    .map(|(at, it)| (*it, *time, bookmark, feed.has_messages && at == 0)),
+            ),
+        }
+    }
+    all
+}
+
+fn bookmark(feed: &Feed) -> Option<i64> {
+    let revision = |(_, line): &(u64, Line)| match line {
+        Line::Bookmark(revision) => Some(*revision),
+        Line::Events(_) => None,
+    };
+    feed.lines.iter().filter_map(revision).max()
+}
+
+/// Tries revisions for the entries from this one on: the next free one, and those around every
+/// revision that a feed names.
+fn with_revisions(story: &Story, log: &mut [Entry], next: usize) -> bool {
+    let Some(&entry) = log.get(next) else { return shows_all(story, log) };
+    let all_events: Vec<Event> = story.feeds.iter().flat_map(events).map(|it| it.0).collect();
+    let is_named = |key: usize, revision: Option<i64>| {
+        all_events.iter().any(|event| (event.key, event.revision) == (key, revision))
+    };
+    let earlier = log[..next].iter().filter(|it| it.operation != entry.operation);
+    let last = earlier.filter_map(|it| it.revision).max().unwrap_or(-100);
+    let mut named: Vec<i64> = all_events.iter().filter_map(|event| event.revision).collect();
+    for feed in &story.feeds {
+        named.extend(bookmark(feed).into_iter().chain(feed.opened.and_then(|it| it.1)));
+    }
+    let mut choices: Vec<i64> = named.iter().chain([&last]).flat_map(|&it| [it, it + 1]).collect();
+    choices.sort_unstable();
+    choices.dedup();
+    let operation = &story.operations[entry.operation];
+    // Like the keys of a lease that was revoked.
+    let may_share = operation.outcome == Outcome::Unknown
+        && !log[..next].iter().any(|it| (it.key, it.revision) == (entry.key, Some(last)))
+        && !operation.steps.iter().any(|step| matches!(step, Step::Write(_, Some(_))));
+    let sibling = log[..next].last().copied().filter(|it| it.operation == entry.operation);
+    choices.into_iter().any(|revision| {
+        let is_from_future = |feed: &Feed| {
+            matches!(feed.opened, Some((time, Some(at))) if time < entry.time && revision <= at)
+        };
+        // The changes of a transaction have one revision, unless events say otherwise.
+        let fits_sibling = sibling.is_none_or(|it| {
+            it.revision == Some(revision)
+                || is_named(it.key, it.revision) && is_named(entry.key, Some(revision))
+        });
+        log[next].revision = Some(revision);
+        log[next + 1..].iter_mut().for_each(|later| later.revision = None);
+        (revision > last || revision == last && may_share)
+            && fits_sibling
+            && !story.feeds.iter().any(is_from_future)
+            && shows_all(story, log)
+            && with_revisions(story, log, next + 1)
+    })
+}
+
+/// A revision that is not chosen yet is taken to be whatever helps.
+fn shows_all(story: &Story, log: &[Entry]) -> bool {
+    story.feeds.iter().all(|feed| {
+        let first = feed.from.or(feed.opened.and_then(|it| it.1).map(|at| at + 1));
+        let first = first.filter(|_| feed.opened.is_some() || !feed.lines.is_empty());
+        Reader { story, feed, log, first, events: events(feed) }.reads(&mut Vec::new())
+    })
+}
+
+/// What an event is taken for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pick {
+    New(usize),
+    Again(usize),
+    Old,
+    OldAgain,
+}
+
+struct Reader<'a> {
+    story: &'a Story,
+    feed: &'a Feed,
+    log: &'a [Entry],
+    first: Option<i64>,
+    events: Vec<(Event, u64, Option<i64>, bool)>,
+}
+
+impl Reader<'_> {
+    fn are_ordered(&self, key: usize, other: usize) -> bool {
+        !self.story.per_key || key == other
+    }
+
+    fn precedes(&self, one: usize, other: usize) -> bool {
+        let (a, b) = (self.log[one], self.log[other]);
+        one < other && (a.key == b.key || !self.story.per_key && a.operation != b.operation)
+    }
+
+    /// Tries everything that the next event may be.
+    fn reads(&self, picks: &mut Vec<Pick>) -> bool {
+        if picks.len() == self.events.len() {
+            return (0..self.log.len()).all(|entry| self.is_settled(picks, entry));
+        }
+        let all = (0..self.log.len()).flat_map(|entry| [Pick::New(entry), Pick::Again(entry)]);
+        all.chain([Pick::Old, Pick::OldAgain]).any(|pick| {
+            self.may_be(picks, pick) && {
+                picks.push(pick);
+                let found = self.reads(picks);
+                picks.pop();
+                found
+            }
+        })
+    }
+
+    fn may_be(&self, picks: &[Pick], pick: Pick) -> bool {
+        let (event, time, bookmark, starts_message) = self.events[picks.len()];
+        let is_it = |index: usize| {
+            let entry = self.log[index];
+            entry.key == event.key
+                && event.value.is_none_or(|value| value == entry.value)
+                && event.revision.zip(entry.revision).is_none_or(|(one, other)| one == other)
+                && entry.time <= time
+        };
+        let is_early = event.revision.zip(self.first).is_some_and(|(it, first)| it < first);
+        let earlier = || {
+            let all = picks.iter().zip(&self.events).map(|(pick, it)| (*pick, it.0));
+            all.filter(|(_, other)| self.are_ordered(other.key, event.key))
+        };
+        let delivered = || earlier().filter(|it| matches!(it.0, Pick::New(_) | Pick::Old));
+        let is_in_order = || {
+            !(self.story.again && is_early)
+                && event.revision.is_none_or(|revision| {
+                    Some(revision) > bookmark
+                        && self.feed.from.is_none_or(|from| revision >= from)
+                        && delivered().all(|(_, other)| other.revision <= event.revision)
+                })
+                && delivered().next_back().is_none_or(|(last, other)| {
+                    let is_one_operation = matches!((last, pick), (Pick::New(a), Pick::New(b))
+                        if self.log[a].operation == self.log[b].operation);
+                    let is_one_revision =
+                        event.revision.is_some() && other.revision == event.revision;
+                    !(starts_message && (is_one_operation || is_one_revision))
+                })
+        };
+        match pick {
+            Pick::New(entry) => {
+                let is_before = |(other, _)| matches!(other, Pick::New(it) if it == entry || self.precedes(entry, it));
+                is_it(entry) && !earlier().any(is_before) && is_in_order()
+            }
+            Pick::Again(entry) => {
+                self.story.again && is_it(entry) && (is_early || picks.contains(&Pick::New(entry)))
+            }
+            Pick::Old => {
+                let is_same =
+                    |other: Event| other.key == event.key && other.revision == event.revision;
+                self.may_be_old(event)
+                    && delivered().all(|(pick, other)| {
+                        pick == Pick::Old && !(event.revision.is_some() && is_same(other))
+                    })
+                    && is_in_order()
+            }
+            Pick::OldAgain => {
+                let is_repeated = earlier().any(|it| it == (Pick::Old, event));
+                self.story.again && self.may_be_old(event) && (is_early || is_repeated)
             }
         }
     }
-    let owed = |change: &&Change, end: u64| {
-        change.happened.is_some_and(|happened| happened < end - SILENCE)
-    };
-    feed.waited.is_none_or(|end| !changes[next..].iter().any(|change| owed(change, end)))
+
+    /// Whether it may show a change from before the recording.
+    fn may_be_old(&self, event: Event) -> bool {
+        let (story, feed) = (self.story, self.feed);
+        let is_written = |value: i64| {
+            let write = Step::Write(event.key, Some(value));
+            story.operations.iter().any(|operation| operation.steps.contains(&write))
+        };
+        let start = story.feeds.iter().filter_map(|feed| feed.opened?.1).min();
+        let is_asked_for = match event.revision.or(feed.from).zip(start) {
+            Some((revision, start)) => revision <= start,
+            None => feed.opened.is_none() || feed.from.is_some(),
+        };
+        let is_below = |entry: &Entry| {
+            event.revision.zip(entry.revision).is_none_or(|(old, recorded)| old < recorded)
+        };
+        // A feed that asked for this revision and went past it has shown it, too.
+        let misses_it = |other: &Feed, revision: i64| {
+            let shown = events(other).into_iter().map(|it| it.0);
+            let mut shown = shown.filter(|it| self.are_ordered(it.key, event.key));
+            other.from.is_some_and(|from| from <= revision)
+                && other.key.is_none_or(|only| only == event.key)
+                && other.compacted < Some(revision)
+                && shown.clone().any(|it| it.revision > Some(revision))
+                && !shown.any(|it| (it.key, it.revision) == (event.key, event.revision))
+        };
+        let is_missed = |revision| story.feeds.iter().any(|other| misses_it(other, revision));
+        is_asked_for
+            && (story.coalesced || !event.revision.is_some_and(is_missed))
+            && !event.value.flatten().is_some_and(is_written)
+            && self.log.iter().all(is_below)
+    }
+
+    /// Whether an entry was shown, or need not be.
+    fn is_settled(&self, picks: &[Pick], index: usize) -> bool {
+        let (story, feed, entry) = (self.story, self.feed, self.log[index]);
+        let shown = || {
+            picks.iter().filter_map(|pick| if let Pick::New(it) = pick { Some(*it) } else { None })
+        };
+        let revision_is = |holds: &dyn Fn(i64) -> bool| entry.revision.is_none_or(holds);
+        if picks.contains(&Pick::New(index))
+            || picks.contains(&Pick::Again(index))
+            || feed.key.is_some_and(|only| only != entry.key)
+            || feed.compacted.is_some_and(|compacted| revision_is(&|it| it <= compacted))
+            || story.coalesced && shown().any(|it| it > index && self.log[it].key == entry.key)
+        {
+            return true;
+        }
+        let ordered = || {
+            let all = picks.iter().zip(&self.events).map(|(pick, it)| (*pick, it.0));
+            all.filter(|(_, event)| self.are_ordered(event.key, entry.key))
+        };
+        let is_after_opening = feed.opened.is_some_and(|(time, at)| {
+            entry.time > time && feed.from.is_none_or(|from| at.is_some_and(|at| from <= at + 1))
+        });
+        let is_before_start = !is_after_opening
+            && self.first.is_none_or(|first| revision_is(&|it| it < first))
+            && !shown().any(|it| self.precedes(it, index))
+            && !ordered().any(|(pick, _)| pick == Pick::Old);
+        let delivered = ordered().filter(|it| matches!(it.0, Pick::New(_) | Pick::Old));
+        let passed = delivered.filter_map(|(_, event)| event.revision).map(|it| it - 1).max();
+        let is_after_end = !shown().any(|it| self.precedes(index, it))
+            && passed.max(bookmark(feed)).is_none_or(|passed| revision_is(&|it| it > passed));
+        let is_replaced = story.coalesced
+            && self.log[index + 1..].iter().any(|later| later.key == entry.key && !later.is_idle);
+        is_before_start
+            || (is_after_end || is_replaced) && (!feed.is_silent || entry.time >= SILENT_FROM)
+    }
 }

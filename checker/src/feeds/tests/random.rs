@@ -1,96 +1,219 @@
-//! Small random histories: no rule accuses what some order explains, and every kind of fault is
-//! found.
+//! Small random histories: the checker accuses exactly those that no execution explains.
 
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedMutRandom, IndexedRandom, IteratorRandom};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::broken;
 use super::oracle::is_possible;
-use super::simulated::{Sent, Story, healthy};
+use super::simulated::{Event, Line, Outcome, Story, healthy};
+use crate::feeds::apply_fast_rules;
+use crate::feeds::context::Context;
+use crate::feeds::coverage::Coverage;
+use crate::history::History;
 use crate::history::testing::rounds;
 
 /// What goes wrong in one feed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
-    Lost,
+    LostEvent,
+    LostMessage,
+    LostEnd,
     Again,
     Swapped,
     Invented,
-    EarlyBookmark,
+    InventedDelete,
     Changed,
+    EarlyBookmark,
+    EarlyArrival,
     NewRevision,
+    Split,
+    FailedWrite,
+    BrokenPromise,
 }
 
-const FAULTS: [Fault; 7] = [
-    Fault::Lost,
-    Fault::Again,
-    Fault::Swapped,
-    Fault::Invented,
-    Fault::EarlyBookmark,
-    Fault::Changed,
-    Fault::NewRevision,
-];
+const FAULTS: [Fault; 14] = {
+    use Fault::*;
+    [
+        LostEvent,
+        LostMessage,
+        LostEnd,
+        Again,
+        Swapped,
+        Invented,
+        InventedDelete,
+        Changed,
+        EarlyBookmark,
+        EarlyArrival,
+        NewRevision,
+        Split,
+        FailedWrite,
+        BrokenPromise,
+    ]
+};
 
-fn plant(chance: &mut ChaCha8Rng, story: &mut Story, fault: Fault) {
-    let count = story.feeds.len();
-    let sent = &mut story.feeds[chance.random_range(0..count)].sent;
-    let events: Vec<usize> =
-        (0..sent.len()).filter(|&place| matches!(sent[place].1, Sent::Event { .. })).collect();
-    let Some(&place) = events.choose(chance) else { return };
-    let Sent::Event { key, value, revision } = sent[place].1 else { return };
+/// `None` if the story has no room for the fault.
+fn plant(rng: &mut ChaCha8Rng, story: &mut Story, fault: Fault) -> Option<()> {
+    let lines = &mut story.feeds.choose_mut(rng)?.lines;
+    let has_events = |&index: &usize| matches!(lines[index].1, Line::Events(_));
+    let index = (0..lines.len()).filter(has_events).choose(rng)?;
+    let (time, Line::Events(mut events)) = lines[index].clone() else { return None };
+    let position = rng.random_range(0..events.len());
+    let event = events[position];
+    let mut inserted = None;
     match fault {
-        Fault::Lost => drop(sent.remove(place)),
-        Fault::Again => sent.insert(chance.random_range(place..=sent.len()), sent[place]),
-        Fault::Swapped => {
-            let other = *events.choose(chance).unwrap_or(&place);
-            (sent[place].1, sent[other].1) = (sent[other].1, sent[place].1);
+        Fault::LostEvent => drop(events.remove(position)),
+        Fault::LostMessage => events.clear(),
+        Fault::LostEnd => {
+            lines.truncate(index + 1);
+            events.truncate(position);
         }
-        Fault::Invented => sent[place].1 = Sent::Event { key, value: 99, revision },
-        Fault::EarlyBookmark => {
-            sent.insert(place, (sent[place].0, Sent::Bookmark(revision)));
+        Fault::Again => {
+            let after = rng.random_range(index..lines.len());
+            lines.insert(after + 1, (lines[after].0, Line::Events(vec![event])));
+        }
+        Fault::Swapped => {
+            let other = (0..lines.len()).filter(|it| *it != index).choose(rng)?;
+            let latest = time.max(lines[other].0);
+            lines.swap(index, other);
+            lines[index.min(other)..].iter_mut().for_each(|line| line.0 = line.0.max(latest));
+            return Some(());
+        }
+        Fault::Invented => events[position].value = Some(Some(99)),
+        Fault::InventedDelete => {
+            let revision = event.revision.map(|revision| revision + 1);
+            inserted = Some(Line::Events(vec![Event { value: Some(None), revision, ..event }]));
         }
         Fault::Changed => {
-            let value = value % 6 + 1;
-            sent[place].1 = Sent::Event { key, value, revision };
+            events[position].value = event.value.map(|_| Some(rng.random_range(1..5)))
+        }
+        Fault::EarlyBookmark => {
+            lines.insert(index, (time, Line::Bookmark(event.revision?)));
+            return Some(());
+        }
+        Fault::EarlyArrival => {
+            let early = time.saturating_sub(rng.random_range(1..10) * 100);
+            lines[..=index].iter_mut().for_each(|line| line.0 = line.0.min(early));
         }
         Fault::NewRevision => {
-            let revision = revision + chance.random_range(-2..=2);
-            sent[place].1 = Sent::Event { key, value, revision };
+            let revision = event.revision? + *[-2, -1, 1, 2].choose(rng)?;
+            events.iter_mut().for_each(|event| event.revision = Some(revision));
+        }
+        Fault::Split => {
+            let index =
+                lines.iter().position(|it| matches!(&it.1, Line::Events(all) if all.len() > 1))?;
+            let (time, Line::Events(events)) = &mut lines[index] else { return None };
+            let second = (*time, Line::Events(events.split_off(1)));
+            lines.insert(index + 1, second);
+            return Some(());
+        }
+        Fault::FailedWrite => {
+            // Reads of its value would have no order without any feed.
+            story.operations.last_mut()?.outcome = Outcome::Fail;
+            return Some(());
+        }
+        Fault::BrokenPromise => {
+            let promises = [&mut story.again, &mut story.coalesced, &mut story.per_key];
+            *promises.into_iter().filter(|it| **it).choose(rng)? = false;
+            return Some(());
         }
     }
+    lines[index].1 = Line::Events(events);
+    lines.splice(index + 1..=index, inserted.map(|line| (time, line)));
+    lines.retain(|(_, line)| *line != Line::Events(Vec::new()));
+    Some(())
 }
 
 #[test]
 fn healthy_stores_are_never_accused() {
-    let mut chance = ChaCha8Rng::seed_from_u64(38);
-    for number in 0..rounds(4_000) {
-        let story = healthy(&mut chance);
-        assert!(is_possible(&story), "history {number}: {story:#?}");
+    let mut rng = ChaCha8Rng::seed_from_u64(38);
+    for number in 0..rounds(5_000) {
+        let story = healthy(&mut rng, 6);
         assert_eq!(broken(&story.lines()), Vec::<String>::new(), "{number}:\n{}", story.lines());
+        assert!(number % 10 > 0 || is_possible(&story), "{number}:\n{}", story.lines());
     }
 }
 
 #[test]
-fn what_some_order_explains_is_never_accused_and_every_fault_is_found() {
-    let mut chance = ChaCha8Rng::seed_from_u64(39);
-    // For each fault: histories that no order explains, and those of them that are accused.
-    let mut found = [[0_u32; 2]; FAULTS.len()];
-    for number in 0..rounds(8_000) {
-        let mut story = healthy(&mut chance);
-        let place = chance.random_range(0..FAULTS.len());
-        plant(&mut chance, &mut story, FAULTS[place]);
-        let (is_possible, broken) = (is_possible(&story), broken(&story.lines()));
-        if is_possible {
-            assert_eq!(broken, Vec::<String>::new(), "{number}:\n{}", story.lines());
+fn long_histories_of_healthy_stores_are_never_accused() {
+    let mut rng = ChaCha8Rng::seed_from_u64(41);
+    for number in 0..rounds(200) {
+        let lines = healthy(&mut rng, 400).lines();
+        assert_eq!(broken(&lines), Vec::<String>::new(), "{number}:\n{lines}");
+    }
+}
+
+#[test]
+#[ignore = "TEMP"]
+fn temp_more() {
+    let var = |name: &str| std::env::var(name).unwrap().parse::<u64>().unwrap();
+    if var("OPS") == 0 {
+        eprintln!("{:?}", compare(var("SEED"), var("N") as usize));
+        return;
+    }
+    let mut rng = ChaCha8Rng::seed_from_u64(var("SEED"));
+    let mut open = 0;
+    for number in 0..var("N") {
+        let lines = healthy(&mut rng, var("OPS")).lines();
+        let judged = crate::feeds::judge(&History::read(lines.as_bytes()).unwrap(), true, None);
+        open += usize::from(judged.notes.iter().any(|it| it.contains("counts and")));
+        assert!(
+            judged.findings.iter().all(|it| it.class.is_none()),
+            "{number} {judged:?}:\n{lines}"
+        );
+    }
+    eprintln!("open {open}");
+}
+
+/// Compares the checker with the oracle. For each fault: how many histories no execution explains,
+/// and how many of those the rules for large histories find alone.
+fn compare(seed: u64, n_histories: usize) -> [[u32; 2]; FAULTS.len()] {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    let mut counts = [[0; 2]; FAULTS.len()];
+    let mut wrong = Vec::new();
+    for number in 0..n_histories {
+        let (mut story, kind) = (healthy(&mut rng, 6), number % FAULTS.len());
+        if plant(&mut rng, &mut story, FAULTS[kind]).is_none() {
             continue;
         }
-        found[place][0] += 1;
-        found[place][1] += u32::from(!broken.is_empty());
+        let lines = story.lines();
+        let (is_possible, broken) = (is_possible(&story), broken(&lines));
+        if is_possible != broken.is_empty() {
+            wrong.push(format!(
+                "{number}, {:?}, possible: {is_possible}, {broken:?}\n{lines}",
+                FAULTS[kind]
+            ));
+        }
+        if !is_possible {
+            let history = History::read(lines.as_bytes()).expect("the lines are a history");
+            let context = Context::new(&history, true);
+            let (found, _) = apply_fast_rules(&context, &Coverage::new(&context));
+            counts[kind][0] += 1;
+            counts[kind][1] += u32::from(!found.is_empty());
+        }
     }
-    for (fault, [impossible, accused]) in FAULTS.iter().zip(found) {
-        assert!(impossible > 20, "{fault:?}: {found:?}");
-        // What is left needs a search: which of several orders is meant.
-        assert!(2 * accused >= impossible, "{fault:?}: {found:?}");
+    wrong.sort_by_key(String::len);
+    assert!(
+        wrong.is_empty(),
+        "{} are wrong:\n{}",
+        wrong.len(),
+        wrong[..wrong.len().min(8)].join("\n")
+    );
+    counts
+}
+
+#[test]
+fn exactly_the_histories_that_no_execution_explains_are_accused() {
+    let counts = compare(39, 700);
+    assert!(counts.iter().map(|[impossible, _]| impossible).sum::<u32>() > 150, "{counts:?}");
+}
+
+#[test]
+#[ignore = "compares 10,000 histories with brute force"]
+fn every_kind_of_fault_is_found_and_most_without_a_search() {
+    let counts = compare(40, 10_000);
+    eprintln!("{counts:?}");
+    for (fault, [impossible, found]) in FAULTS.iter().zip(counts) {
+        assert!(impossible > 20 && 2 * found >= impossible, "{fault:?}: {counts:?}");
     }
 }

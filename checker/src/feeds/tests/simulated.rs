@@ -3,177 +3,339 @@
 use std::fmt::Write;
 
 use rand::RngExt;
+use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 
-/// An operation on key 0 or 1. Every time is another one.
-#[derive(Debug, Clone)]
-pub(super) struct Op {
-    pub(super) key: u32,
-    /// What is written; a read if it is `None`.
-    pub(super) writes: Option<i64>,
-    pub(super) saw: Option<i64>,
-    pub(super) began: u64,
-    /// `None` if the outcome is unknown.
-    pub(super) returned: Option<u64>,
+/// `None` is an absent key.
+pub(super) type Value = Option<i64>;
+
+/// A read or a write of key 0 or 1.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    Read(usize, Value),
+    Write(usize, Value),
 }
 
-/// What a feed sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sent {
-    Event { key: u32, value: i64, revision: i64 },
+pub(super) enum Outcome {
+    Ok,
+    Fail,
+    Unknown,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Operation {
+    pub(super) function: &'static str,
+    pub(super) steps: Vec<Step>,
+    pub(super) invoked: u64,
+    pub(super) returned: u64,
+    pub(super) outcome: Outcome,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Event {
+    pub(super) key: usize,
+    /// `None` if the event has no value.
+    pub(super) value: Option<Value>,
+    pub(super) revision: Option<i64>,
+}
+
+/// One line of a feed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Line {
+    Events(Vec<Event>),
     Bookmark(i64),
 }
 
-#[derive(Debug, Clone)]
+/// One opening.
+#[derive(Debug, Clone, Default)]
 pub(super) struct Feed {
-    pub(super) key: Option<u32>,
+    pub(super) process: usize,
+    pub(super) key: Option<usize>,
     pub(super) from: Option<i64>,
-    pub(super) opened: u64,
-    /// The revision of the store then.
-    pub(super) at: i64,
-    pub(super) sent: Vec<(u64, Sent)>,
-    /// When it ended after a long silence.
-    pub(super) waited: Option<u64>,
+    pub(super) opened: Option<(u64, Option<i64>)>,
+    /// Whether its lines say which events came in one message.
+    pub(super) has_messages: bool,
+    pub(super) lines: Vec<(u64, Line)>,
+    pub(super) compacted: Option<i64>,
+    /// Whether it was silent from [`SILENT_FROM`] on.
+    pub(super) is_silent: bool,
 }
 
-/// A history, and whether its feeds tell revisions.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Story {
-    pub(super) ops: Vec<Op>,
+    pub(super) operations: Vec<Operation>,
     pub(super) feeds: Vec<Feed>,
-    pub(super) has_revisions: bool,
+    pub(super) again: bool,
+    pub(super) coalesced: bool,
+    pub(super) per_key: bool,
 }
 
-/// The silence before a feed's end, in the unit of its times.
-pub(super) const SILENCE: u64 = 6_000_000_000;
+/// Later than every operation and event.
+pub(super) const SILENT_FROM: u64 = 1_000_000;
 
-/// What a healthy store does.
-pub(super) fn healthy(chance: &mut ChaCha8Rng) -> Story {
-    let count = chance.random_range(3..=7);
-    // Begin, effect and return of each; times are made different by their last digit.
-    let mut ops = Vec::new();
-    let mut effects = Vec::new();
-    for place in 0..count {
-        let mut times: Vec<u64> =
-            (0..3).map(|at| chance.random_range(0..40) * 100 + place * 10 + at).collect();
-        times.sort_unstable();
-        let writes = chance.random_ratio(4, 5).then_some(place as i64 + 1);
-        let is_known = writes.is_none() || chance.random_ratio(5, 6);
-        let happened = is_known || chance.random_ratio(1, 2);
-        effects.push((times[1], place as usize, happened));
-        ops.push(Op {
-            key: chance.random_range(0..2),
-            writes,
-            saw: None,
-            began: times[0],
-            returned: is_known.then_some(times[2]),
-        });
+/// The changes of one operation.
+struct Commit {
+    time: u64,
+    revision: i64,
+    changes: Vec<(usize, Value)>,
+}
+
+/// What a healthy store does in up to this many operations.
+pub(super) fn healthy(rng: &mut ChaCha8Rng, operations_max: u64) -> Story {
+    let mut story = Story {
+        again: rng.random_ratio(1, 4),
+        coalesced: rng.random_ratio(1, 4),
+        per_key: rng.random_ratio(1, 4),
+        ..Story::default()
+    };
+    let log = run_clients(rng, &mut story, operations_max);
+    let (has_revisions, has_values) = (rng.random_ratio(2, 3), rng.random_ratio(7, 8));
+    for number in 0..rng.random_range(1..=3) {
+        // Under `per-key`, revisions are comparable across keys only if some feed says so.
+        let is_plain = number == 0 && story.per_key;
+        let is_numbered = has_revisions && (is_plain || rng.random_ratio(9, 10));
+        let mut feed = follow(rng, &story, &log, is_plain);
+        feed.process = if rng.random_ratio(1, 2) { 0 } else { number };
+        feed.lines.retain(|(_, line)| is_numbered || matches!(line, Line::Events(_)));
+        for event in feed.events_mut() {
+            event.revision = event.revision.filter(|_| is_numbered);
+            event.value = event.value.filter(|_| has_values);
+        }
+        if !is_numbered && feed.compacted.is_none() {
+            feed.opened = feed.opened.map(|(time, _)| (time, None));
+            feed.from = feed.from.filter(|_| has_revisions);
+        }
+        story.feeds.push(feed);
     }
+    story
+}
+
+/// Adds operations, and returns the changes that the store sends.
+fn run_clients(rng: &mut ChaCha8Rng, story: &mut Story, operations_max: u64) -> Vec<Commit> {
+    let (repeats_values, has_transactions) = (rng.random_ratio(1, 3), rng.random_ratio(1, 2));
+    let (sends_intermediate, sends_idle) = (rng.random_ratio(2, 3), rng.random_ratio(1, 6));
+    let mut effects: Vec<u64> = (0..rng.random_range(operations_max / 2..=operations_max))
+        .map(|_| rng.random_range(5..33 + 2 * operations_max))
+        .collect();
     effects.sort_unstable();
-    let mut log: Vec<(u64, i64, u32, i64)> = Vec::new();
-    let (mut held, mut revision) = ([None; 2], 1);
-    for (at, place, happened) in effects {
-        let op = &mut ops[place];
-        match op.writes {
-            None => op.saw = held[op.key as usize],
-            Some(value) if happened => {
-                // Others change other keys between.
-                revision += chance.random_range(1..=2);
-                held[op.key as usize] = Some(value);
-                log.push((at, revision, op.key, value));
+    let (mut store, mut revision, mut next_value) = ([None; 2], 1, 0);
+    let mut log = Vec::new();
+    for (number, time) in effects.into_iter().enumerate() {
+        let mut value = |rng: &mut ChaCha8Rng| {
+            next_value += 1;
+            let value = if repeats_values { rng.random_range(1..=2) } else { next_value };
+            rng.random_ratio(4, 5).then_some(value)
+        };
+        // Each key is written at least once.
+        let key = if number < 2 { number } else { rng.random_range(0..2) };
+        let (other, write) = (rng.random_range(0..2), Step::Write(key, value(rng)));
+        let (function, steps) = match rng.random_range(0..10) {
+            0 | 1 if number >= 2 => ("read", vec![Step::Read(key, store[key])]),
+            2 => ("cas", vec![Step::Read(key, store[key]), write]),
+            3 if has_transactions => ("txn", vec![Step::Read(other, store[other]), write]),
+            4..=6 if has_transactions => ("txn", vec![write, Step::Write(other, value(rng))]),
+            7 if write == Step::Write(key, None) => ("delete", vec![write]),
+            _ => ("write", vec![write]),
+        };
+        let outcome = match rng.random_range(0..10) {
+            0 | 1 if function != "read" => Outcome::Unknown,
+            2 if number >= 2 => Outcome::Fail,
+            _ => Outcome::Ok,
+        };
+        if outcome == Outcome::Ok || outcome == Outcome::Unknown && rng.random_ratio(1, 2) {
+            let (before, mut changes) = (store, Vec::new());
+            for step in &steps {
+                let Step::Write(key, value) = *step else { continue };
+                if !sends_intermediate && changes.last().is_some_and(|&(last, _)| last == key) {
+                    changes.pop();
+                    store[key] = before[key];
+                }
+                let is_repeated = changes.last() == Some(&(key, None)) && value.is_none();
+                if value.or(store[key]).is_some() || sends_idle && !story.coalesced && !is_repeated
+                {
+                    changes.push((key, value));
+                }
+                store[key] = value;
             }
-            Some(_) => {}
+            if !changes.is_empty() {
+                revision += rng.random_range(1..=2);
+                log.push(Commit { time: time * 100, revision, changes });
+            }
         }
+        let mut margin = || *[0, 1, 1, 2, 5].choose(rng).unwrap_or(&0) * 100;
+        let (invoked, returned) = (time * 100 - margin(), time * 100 + margin());
+        story.operations.push(Operation { function, steps, invoked, returned, outcome });
     }
-    let feeds = (0..chance.random_range(1..=3)).map(|number| feed(chance, &log, number)).collect();
-    Story { ops, feeds, has_revisions: chance.random_ratio(2, 3) }
+    log
 }
 
-fn feed(chance: &mut ChaCha8Rng, log: &[(u64, i64, u32, i64)], number: u64) -> Feed {
-    let begun = chance.random_range(0..40) * 100 + 93 + number;
-    let at = log.iter().rfind(|(at, ..)| *at < begun).map_or(1, |(_, revision, ..)| *revision);
-    let opened = begun + chance.random_range(0..10) * 100;
-    let from = chance.random_ratio(1, 2).then(|| chance.random_range(0..=at + 1));
-    let key = chance.random_ratio(1, 3).then(|| chance.random_range(0..2));
-    let first = from.unwrap_or(at + 1);
-    let mut sent = Vec::new();
-    let mut now = opened;
-    let waits = chance.random_ratio(1, 2);
-    let cut = if waits { log.len() } else { chance.random_range(0..=log.len()) };
-    for &(at, revision, of, value) in
-        log.iter().filter(|(_, revision, ..)| *revision >= first).take(cut)
-    {
-        now = now.max(at) + 10;
-        if key.is_none_or(|key| key == of) {
-            sent.push((now, Sent::Event { key: of, value, revision }));
+/// A feed with revisions and values.
+fn follow(rng: &mut ChaCha8Rng, story: &Story, log: &[Commit], is_plain: bool) -> Feed {
+    let asked = if rng.random_ratio(1, 2) { 50 } else { rng.random_range(0..40) * 100 + 50 };
+    let at = log.iter().rfind(|commit| commit.time < asked).map_or(1, |commit| commit.revision);
+    let mut now = asked + rng.random_range(0..3) * 100;
+    let mut feed = Feed {
+        key: (!is_plain && rng.random_ratio(1, 4)).then(|| rng.random_range(0..2)),
+        from: rng.random_ratio(1, 3).then(|| rng.random_range(1..=at + 1)),
+        opened: (is_plain || rng.random_ratio(9, 10)).then_some((now, Some(at))),
+        has_messages: rng.random_ratio(1, 2),
+        compacted: rng.random_ratio(1, 8).then(|| rng.random_range(0..8)),
+        is_silent: rng.random_ratio(1, 2),
+        ..Feed::default()
+    };
+    let first = feed.from.unwrap_or(at + 1);
+    for (index, commit) in log.iter().enumerate().filter(|(_, commit)| commit.revision >= first) {
+        now = now.max(commit.time) + rng.random_range(0..2) * 300;
+        let mut events = Vec::new();
+        for (position, &(key, value)) in commit.changes.iter().enumerate() {
+            let later = log[index + 1..].iter().flat_map(|commit| &commit.changes);
+            let mut later = commit.changes[position + 1..].iter().chain(later);
+            let may_skip = story.coalesced && later.any(|change| change.0 == key)
+                || feed.compacted >= Some(commit.revision);
+            if feed.key.is_none_or(|only| only == key) && !(may_skip && rng.random_ratio(1, 2)) {
+                events.push(Event { key, value: Some(value), revision: Some(commit.revision) });
+            }
         }
-        if chance.random_ratio(1, 4) {
-            now += 10;
-            sent.push((now, Sent::Bookmark(revision)));
+        if matches!(events[..], [one, other] if one.key != other.key) && rng.random_ratio(1, 3) {
+            events.reverse();
+        }
+        if !events.is_empty() {
+            feed.lines.push((now, Line::Events(events)));
+        }
+        if rng.random_ratio(1, 5) {
+            feed.lines.push((now, Line::Bookmark(commit.revision)));
         }
     }
-    let waited = waits.then_some(now.max(10_000) + SILENCE + 1);
-    Feed { key, from, opened, at, sent, waited }
+    if story.per_key {
+        mix_keys(rng, &mut feed.lines);
+    }
+    if story.again && !feed.lines.is_empty() && rng.random_ratio(2, 3) {
+        let first = rng.random_range(0..feed.lines.len());
+        let last = rng.random_range(first..feed.lines.len());
+        feed.lines.insert(last + 1, (feed.lines[last].0, feed.lines[first].1.clone()));
+    }
+    if !feed.is_silent {
+        feed.lines.truncate(rng.random_range(0..=feed.lines.len() + 2));
+        if let Some((_, Line::Events(events))) = feed.lines.last_mut() {
+            events.truncate(rng.random_range(1..=3));
+        }
+    }
+    feed
+}
+
+/// Lets events overtake those of the other key.
+fn mix_keys(rng: &mut ChaCha8Rng, lines: &mut [(u64, Line)]) {
+    for next in 1..lines.len() {
+        if let [(_, Line::Events(one)), (time, Line::Events(other))] = &lines[next - 1..=next]
+            && one.iter().all(|one| other.iter().all(|other| one.key != other.key))
+            && rng.random_ratio(1, 2)
+        {
+            lines[next - 1].0 = *time;
+            lines.swap(next - 1, next);
+        }
+    }
+}
+
+impl Feed {
+    pub(super) fn events_mut(&mut self) -> impl Iterator<Item = &mut Event> {
+        self.lines.iter_mut().flat_map(|(_, line)| match line {
+            Line::Events(events) => &mut events[..],
+            Line::Bookmark(_) => &mut [],
+        })
+    }
+
+    fn write(&self, text: &mut String) {
+        let mut line = |time: u64, body: String| {
+            let about = format!(r#""type":"feed","process":"w{}""#, self.process);
+            let _ = writeln!(text, r#"{{"time":{time},{about},{body}}}"#);
+        };
+        let key = self.key.map(|key| format!(r#","key":"{}""#, KEYS[key])).unwrap_or_default();
+        line(0, format!(r#""f":"watch"{key}{}"#, field("from", self.from)));
+        if let Some((time, revision)) = self.opened {
+            line(time, format!(r#""opened":{{"node":1{}}}"#, field("revision", revision)));
+        }
+        let json_of = |event: &Event| {
+            let (value, revision) = (event.value.map(json), event.revision);
+            let fields = field("value", value) + &field("revision", revision);
+            format!(r#"{{"key":"{}"{fields}}}"#, KEYS[event.key])
+        };
+        for (time, sent) in &self.lines {
+            match sent {
+                Line::Bookmark(revision) => line(*time, format!(r#""bookmark":{revision}"#)),
+                Line::Events(events) if self.has_messages => {
+                    let events: Vec<String> = events.iter().map(json_of).collect();
+                    line(*time, format!(r#""events":[{}]"#, events.join(",")));
+                }
+                Line::Events(events) => {
+                    events.iter().for_each(|it| line(*time, format!(r#""event":{}"#, json_of(it))));
+                }
+            }
+        }
+        let waited = field("waited_ms", self.is_silent.then_some(5_000));
+        let closed = format!(r#""why":"end"{waited}{}"#, field("compacted", self.compacted));
+        line(SILENT_FROM + 5_000_000_000, format!(r#""closed":{{{closed}}}"#));
+    }
+}
+
+const KEYS: [&str; 2] = ["a", "b"];
+
+fn json(value: Value) -> String {
+    value.map_or("null".to_owned(), |value| value.to_string())
+}
+
+fn field(name: &str, value: Option<impl std::fmt::Display>) -> String {
+    value.map(|value| format!(r#","{name}":{value}"#)).unwrap_or_default()
+}
+
+impl Operation {
+    /// The fields of its invocation, or of its completion.
+    fn fields(&self, has_results: bool) -> String {
+        let read = |value: Value| json(value.filter(|_| has_results));
+        let (key, value) = match (self.function, &self.steps[..]) {
+            ("cas", &[Step::Read(key, old), Step::Write(_, new)]) => {
+                (Some(key), format!("[{},{}]", json(old), json(new)))
+            }
+            (_, &[Step::Read(key, value)]) => (Some(key), read(value)),
+            (_, &[Step::Write(key, value)]) => (Some(key), json(value)),
+            (_, steps) => {
+                let step = |step: &Step| match *step {
+                    Step::Read(key, value) => format!(r#"["r","{}",{}]"#, KEYS[key], read(value)),
+                    Step::Write(key, value) => format!(r#"["w","{}",{}]"#, KEYS[key], json(value)),
+                };
+                (None, format!("[{}]", steps.iter().map(step).collect::<Vec<_>>().join(",")))
+            }
+        };
+        let key = field("key", key.map(|key| format!("\"{}\"", KEYS[key])));
+        format!(r#""f":"{}"{key},"value":{value}"#, self.function)
+    }
 }
 
 impl Story {
     /// The lines of its file.
     pub(super) fn lines(&self) -> String {
-        let mut text = String::new();
-        let name = |key: u32| ["a", "b"][key as usize];
-        let json = |value: Option<i64>| value.map_or("null".to_owned(), |value| value.to_string());
-        for (process, op) in self.ops.iter().enumerate() {
-            let f = if op.writes.is_some() { "write" } else { "read" };
-            let about = format!("\"process\":{process},\"f\":\"{f}\",\"key\":\"{}\"", name(op.key));
-            let (began, asked) = (op.began, json(op.writes));
-            let _ = writeln!(
-                text,
-                "{{\"time\":{began},\"type\":\"invoke\",{about},\"value\":{asked}}}"
-            );
-            if let Some(returned) = op.returned {
-                let seen = json(op.writes.or(op.saw));
+        let words = [
+            (self.again, "at-least-once"),
+            (self.coalesced, "coalesced"),
+            (self.per_key, "per-key"),
+        ];
+        let words: Vec<&str> = words.iter().filter(|it| it.0).map(|it| it.1).collect();
+        let mut text = format!("{{\"squall_history\":1,\"feeds\":\"{}\"}}\n", words.join(" "));
+        for (process, operation) in self.operations.iter().enumerate() {
+            let end = match operation.outcome {
+                Outcome::Ok => "ok",
+                Outcome::Fail => "fail",
+                Outcome::Unknown => "info",
+            };
+            for (time, kind) in [(operation.invoked, "invoke"), (operation.returned, end)] {
+                let fields = operation.fields(kind == "ok");
                 let _ = writeln!(
                     text,
-                    "{{\"time\":{returned},\"type\":\"ok\",{about},\"value\":{seen}}}"
+                    r#"{{"time":{time},"type":"{kind}","process":{process},{fields}}}"#
                 );
             }
         }
-        for (number, feed) in self.feeds.iter().enumerate() {
-            let mut line = |time: u64, body: String| {
-                let _ = writeln!(
-                    text,
-                    "{{\"time\":{time},\"type\":\"feed\",\"process\":\"w{number}\",{body}}}"
-                );
-            };
-            let key = feed.key.map(|key| format!(",\"key\":\"{}\"", name(key))).unwrap_or_default();
-            let numbered = |number: i64| match self.has_revisions {
-                true => format!("\"revision\":{number}"),
-                false => "\"no\":0".to_owned(),
-            };
-            let from = feed.from.filter(|_| self.has_revisions);
-            let from = from.map(|from| format!(",\"from\":{from}")).unwrap_or_default();
-            line(feed.opened, format!("\"f\":\"watch\"{key}{from}"));
-            line(feed.opened, format!("\"opened\":{{{}}}", numbered(feed.at)));
-            for &(time, sent) in &feed.sent {
-                match sent {
-                    Sent::Event { key, value, revision } => line(
-                        time,
-                        format!(
-                            "\"event\":{{\"key\":\"{}\",\"value\":{value},{}}}",
-                            name(key),
-                            numbered(revision)
-                        ),
-                    ),
-                    Sent::Bookmark(revision) if self.has_revisions => {
-                        line(time, format!("\"bookmark\":{revision}"));
-                    }
-                    Sent::Bookmark(_) => {}
-                }
-            }
-            if let Some(time) = feed.waited {
-                line(time, format!("\"closed\":{{\"waited_ms\":{}}}", SILENCE / 1_000_000));
-            }
-        }
+        self.feeds.iter().for_each(|feed| feed.write(&mut text));
         text
     }
 }

@@ -65,12 +65,14 @@ impl Feeds {
 
     fn event_of(&self, item: &Item) -> Value {
         let What::Event { key, value, .. } = item.what else { return Value::Null };
-        let value = match value {
+        let mut event = json!({ "key": self.keys.get(key as usize), "revision": item.revision });
+        event["value"] = match value {
+            super::Content::UNSTATED => return event,
             super::Content::Null => Value::Null,
             super::Content::Integer(integer) => integer.into(),
             text => self.shown(text).into(),
         };
-        json!({ "key": self.keys.get(key as usize), "value": value, "revision": item.revision })
+        event
     }
 }
 

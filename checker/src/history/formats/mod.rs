@@ -31,6 +31,7 @@ mod jepsen_log;
 mod keys;
 mod normalize;
 pub(in crate::history) mod operation_lines;
+mod promises;
 mod records;
 mod rename;
 mod route;
@@ -215,6 +216,7 @@ fn understand_as(
     all: bool,
 ) -> Result<Understood, ReadError> {
     let Raw { mut history, format, mut notes, open } = read_raw(source, options)?;
+    history.header.as_ref().map_or(Ok(()), promises::check)?;
     let fields = &options.fields;
     let dropped = functions::drop_ignored(&mut history, fields);
     leftovers::check_given_names(&history, fields, &dropped)?;

@@ -9,7 +9,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::initial::OF_COUNTERS;
 use super::transactions::{Part, TXN, parts, rewritten};
-use super::wrapped;
+use super::{events, wrapped};
 use crate::history::History;
 use crate::history::formats::text::whole;
 use crate::history::operation::{Function, Operation, Outcome};
@@ -45,6 +45,16 @@ pub(super) struct Other {
 
 /// The other reading of a history, where it has two.
 pub(super) fn other_reading(history: &History) -> Option<Other> {
+    let other = other_reading_of_operations(history);
+    let respelled = events::respelled(other.as_ref().map_or(history, |other| &other.history));
+    let Some(events::Respelled { feeds, note, is_likelier }) = respelled else { return other };
+    let mut other =
+        other.unwrap_or_else(|| Other { history: history.clone(), told: note, is_likelier });
+    other.history.feeds = feeds;
+    Some(other)
+}
+
+fn other_reading_of_operations(history: &History) -> Option<Other> {
     let opened = wrapped::opened(history);
     let spelled = differing(opened.as_ref().map_or(history, |(opened, _)| opened));
     match (opened, spelled) {

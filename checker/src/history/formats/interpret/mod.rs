@@ -8,6 +8,7 @@
 mod alike;
 mod answers;
 mod begins;
+mod events;
 mod failures;
 mod initial;
 mod keys;

@@ -225,7 +225,7 @@ pub(super) fn opened(history: &History) -> Option<(History, String)> {
 
 /// What stands around values of one kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Around {
+pub(super) enum Around {
     /// Nothing that would make them what was written.
     Nothing,
     /// Nothing, as one of them is what was written.
@@ -303,7 +303,7 @@ impl Around {
     }
 
     /// The layers under which most of these values, and at least this many, satisfy `is_wanted`.
-    fn best(
+    pub(super) fn best(
         sample: &[String],
         in_lists: bool,
         least: usize,

@@ -220,7 +220,8 @@ impl Sample {
         let names = names.into_iter().filter(|name| !given.ignores(name));
         let functions = Functions::of(names, given, |_| false);
         // The fast reader of EDN would take it for Porcupine's format, which has no absent keys.
-        let has_deletes = |it: &Functions| self.writing == Writing::Edn && it.get("delete").is_some();
+        let has_deletes =
+            |it: &Functions| self.writing == Writing::Edn && it.get("delete").is_some();
         functions.is_ok_and(|functions| !functions.rename() && !has_deletes(&functions))
     }
 }

@@ -1,0 +1,76 @@
+//! The times of operations and of feed lines on one axis.
+//!
+//! Every upper bound includes the error of the history's clock, so the rules compare times directly.
+
+use crate::history::History;
+use crate::history::feeds::{End, Item, Opening};
+use crate::history::moments::Moments;
+use crate::history::operation::{Operation, Outcome};
+
+/// The upper bound of something that may happen at any later time, or never.
+pub(super) const NEVER: u64 = u64::MAX;
+
+/// After so long without a word, what a healthy store owes has come: etcd and PostgreSQL need
+/// milliseconds.
+const WAITED_MS_MIN: u64 = 5_000;
+
+#[derive(Clone, Copy)]
+pub(super) struct Clock<'a> {
+    moments: &'a Moments,
+    error_ns: u64,
+    /// False if the operations are ordered by their lines, so that the file's times mean nothing.
+    pub(super) uses_file_times: bool,
+}
+
+impl<'a> Clock<'a> {
+    pub(super) fn new(history: &'a History) -> Clock<'a> {
+        let moments = &history.moments;
+        let uses_file_times =
+            matches!(moments, Moments::Recorded | Moments::Moved(_)) || moments.only_break_ties();
+        Clock { moments, error_ns: history.clock_error_ns(), uses_file_times }
+    }
+
+    fn operation_time(self, time_ns: u64) -> u64 {
+        if self.uses_file_times { self.moments.recorded_ns(time_ns) } else { time_ns }
+    }
+
+    fn feed_time(self, time_ns: u64) -> Option<u64> {
+        self.uses_file_times.then(|| time_ns.saturating_add(self.error_ns))
+    }
+
+    /// The earliest time at which an operation took effect.
+    pub(super) fn invoked(self, operation: &Operation) -> u64 {
+        self.operation_time(operation.invoked_ns)
+    }
+
+    /// The latest time at which an operation took effect.
+    pub(super) fn returned(self, operation: &Operation) -> u64 {
+        let returned_ns = operation.returned_ns().filter(|_| operation.outcome != Outcome::Unknown);
+        returned_ns.map_or(NEVER, |ns| self.operation_time(ns).saturating_add(self.error_ns))
+    }
+
+    /// The latest time at which the change of an event took effect.
+    pub(super) fn arrived(self, item: &Item) -> u64 {
+        self.feed_time(item.time_ns).unwrap_or(NEVER)
+    }
+
+    /// When the store confirmed an opening, and its revision at that time.
+    pub(super) fn opened_at(self, opening: &Opening) -> Option<(u64, i64)> {
+        let (time_ns, revision) = opening.opened?;
+        self.feed_time(time_ns).zip(revision)
+    }
+
+    /// The time after which an opening owes every change, whatever its revision.
+    pub(super) fn owes_after(self, opening: &Opening) -> Option<u64> {
+        let (time_ns, revision) = opening.opened.filter(|_| opening.filter.is_some())?;
+        let is_past = |from: i64| revision.is_some_and(|at| from <= at.saturating_add(1));
+        self.feed_time(time_ns).filter(|_| opening.from.is_none_or(is_past))
+    }
+
+    /// The end of an opening after which nothing more was to come, and since when it was silent.
+    pub(super) fn silence(self, opening: &Opening) -> Option<(&End, u64)> {
+        let end = opening.closed.as_ref().filter(|_| self.uses_file_times)?;
+        let waited_ms = end.waited_ms.filter(|&ms| ms >= WAITED_MS_MIN)?;
+        Some((end, end.time_ns.saturating_sub(waited_ms.saturating_mul(1_000_000))))
+    }
+}

@@ -1,0 +1,177 @@
+//! How much of the feeds was compared with what clients did: too little is not `VALID`, and the rest
+//! is listed in notes.
+
+use rustc_hash::FxHashMap;
+
+use super::context::Context;
+use super::written::Match;
+use super::{FEEDS, words};
+use crate::history::feeds::{Item, What};
+use crate::judge::RuleFinding;
+use crate::verdict::Verdict;
+
+/// A number of events, and the first of them.
+#[derive(Default, Clone, Copy)]
+struct Tally<'a> {
+    count: usize,
+    first: Option<&'a Item>,
+}
+
+impl<'a> Tally<'a> {
+    fn add(&mut self, item: &'a Item) {
+        self.count += 1;
+        self.first.get_or_insert(item);
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Coverage<'a> {
+    n_events: usize,
+    /// Events that were matched with writes.
+    n_matched: usize,
+    /// Events of keys that no client used.
+    foreign: Tally<'a>,
+    /// Events of keys with operations whose changes are not known.
+    opaque: Tally<'a>,
+    /// Events that no write explains: older than the recording, or else a violation.
+    unwritten: Tally<'a>,
+    /// Whether some event has a revision or a value that was written once.
+    identifies_a_change: bool,
+    /// The first opening with events of a process that never showed a key of a client.
+    stranger: Option<usize>,
+}
+
+impl<'a> Coverage<'a> {
+    pub(super) fn new(context: &Context<'a>) -> Coverage<'a> {
+        let mut coverage = Coverage::default();
+        let mut strangers: FxHashMap<&str, Option<usize>> = FxHashMap::default();
+        for (number, matches) in context.written.matches.iter().enumerate() {
+            let opening = context.opening(number);
+            let before = (coverage.n_events, coverage.foreign.count);
+            for (item, found) in opening.items.iter().zip(matches) {
+                let What::Event { key, .. } = item.what else { continue };
+                coverage.n_events += 1;
+                coverage.identifies_a_change |= item.revision.is_some()
+                    || match *found {
+                        Match::Unique(_) => true,
+                        Match::Among(it) => context.written.groups[it as usize].writes.len() == 1,
+                        Match::Uncompared | Match::Unwritten => false,
+                    };
+                match found {
+                    Match::Unique(_) | Match::Among(_) => coverage.n_matched += 1,
+                    Match::Unwritten => coverage.unwritten.add(item),
+                    Match::Uncompared if context.written.keys[key as usize].is_used => {
+                        coverage.opaque.add(item);
+                    }
+                    Match::Uncompared => coverage.foreign.add(item),
+                }
+            }
+            let n_events = coverage.n_events - before.0;
+            if n_events > coverage.foreign.count - before.1 {
+                strangers.insert(&opening.process, None);
+            } else if n_events > 0 {
+                strangers.entry(&opening.process).or_insert(Some(number));
+            }
+        }
+        coverage.stranger = strangers.into_values().flatten().min();
+        coverage
+    }
+
+    /// Whether there are events and none has a key that a client used. Then the recorder probably
+    /// spells keys in two ways, and a write that is not found is not lost.
+    pub(super) fn keys_match_nothing(&self) -> bool {
+        self.n_events > 0 && self.foreign.count == self.n_events
+    }
+
+    /// Why feeds that break no rule are not valid either.
+    pub(super) fn undecided(&self, context: &Context<'_>) -> Option<RuleFinding> {
+        let history = context.history;
+        if self.n_events == 0 {
+            let message = "no feed showed a change, so nothing is proved of feeds";
+            let last = history.feeds.openings.iter().rev().find_map(|it| it.closed.as_ref());
+            let why = last.map(|end| format!("line {}: closed: {}", end.line, end.why));
+            let remedy = "check that the client opens a feed and that the workload writes";
+            return Some(crate::judge::account::vacuous(FEEDS, message, remedy).with_evidence(why));
+        }
+        let unknown = |message: String, item: Option<&Item>| {
+            let finding = RuleFinding::new(FEEDS, Verdict::Unknown, message);
+            Some(finding.with_evidence(item.map(|item| words::item(context, item))))
+        };
+        // A run may open feeds beside a workload of other objects, to compare them with each other.
+        let is_recorded = history.is_recorded();
+        if self.n_matched == 0 && !(is_recorded && feeds_overlap(context)) {
+            let (why, item) = if let Some(operation) = context.written.names.opaque_for_all {
+                let line = operation.invoke_line();
+                (format!("the operation on line {line} may have changed any key"), None)
+            } else if self.keys_match_nothing() {
+                ("no event has a key that a client used".to_owned(), self.foreign.first)
+            } else if self.opaque.count > 0 {
+                (format!("their keys have {OTHER_OPERATIONS}"), self.opaque.first)
+            } else {
+                ("no event has a value that a client wrote".to_owned(), self.unwritten.first)
+            };
+            return unknown(format!("feeds were compared with no write: {why}"), item);
+        }
+        if let Some(opening) = self.stranger.filter(|_| !is_recorded).map(|it| context.opening(it))
+        {
+            let message = format!(
+                "{} was compared with no write: none of its events has a key that a client used",
+                words::feed(opening)
+            );
+            return unknown(message, opening.items.iter().find(|it| it.what != What::Bookmark));
+        }
+        if self.identifies_a_change {
+            return None;
+        }
+        let message = "feeds cannot be judged: their events have no revisions, and no value in them was written once";
+        unknown(message.to_owned(), None)
+    }
+
+    /// What was judged and what was not. `n_unsearched` events match several writes and were not
+    /// part of a complete search.
+    pub(super) fn notes(&self, context: &Context<'_>, n_unsearched: usize) -> Vec<String> {
+        if self.n_events == 0 {
+            return Vec::new();
+        }
+        let events = |count| words::plural(count, "event");
+        let openings = words::plural(context.history.feeds.openings.len(), "opening");
+        let mut notes =
+            vec![format!("change feeds were judged too: {} in {openings}", events(self.n_events))];
+        let uncompared = [
+            (self.foreign, "of keys that no client used".to_owned()),
+            (self.opaque, format!("of keys with {OTHER_OPERATIONS}")),
+            (self.unwritten, "with values that no client wrote".to_owned()),
+        ];
+        for (Tally { count, first }, which) in uncompared {
+            notes.extend(first.map(|first| {
+                let (events, line) = (events(count), first.line);
+                format!("not compared with writes: {events} {which}, the first on line {line}")
+            }));
+        }
+        if n_unsearched > 0 {
+            notes.push(format!(
+                "checked by counts and times only, as the history is too large to try every order: \
+                 {} that more than one write may have caused",
+                events(n_unsearched)
+            ));
+        }
+        if !context.clock.uses_file_times {
+            let note = "the times of feed lines were not used, as operations are ordered by lines";
+            notes.push(note.to_owned());
+        }
+        notes
+    }
+}
+
+const OTHER_OPERATIONS: &str = "other operations than reads, writes and deletes";
+
+/// Whether two processes showed one change, so that they were compared with each other.
+fn feeds_overlap(context: &Context<'_>) -> bool {
+    let openings = &context.history.feeds.openings;
+    let mut first_shown_by: FxHashMap<i64, &str> = FxHashMap::default();
+    openings.iter().any(|opening| {
+        let events = opening.items.iter().filter(|item| item.what != What::Bookmark);
+        let mut revisions = events.filter_map(|item| item.revision);
+        revisions.any(|it| *first_shown_by.entry(it).or_insert(&opening.process) != opening.process)
+    })
+}

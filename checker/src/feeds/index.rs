@@ -1,0 +1,83 @@
+//! A hash table from a key and a value to the first write of them, in four bytes per slot.
+//!
+//! There is one lookup for each write and each event, and each is a cache miss: a general map with
+//! keys in its slots is four times as large. The bits of a slot that the write's number does not need
+//! hold a part of the hash, so that few collisions have to look at a write.
+
+use super::written::Write;
+use crate::history::feeds::Content;
+
+/// Lookups that are prefetched together.
+pub(super) const BATCH: usize = 64;
+
+pub(super) struct WriteIndex {
+    /// 0 if empty; else hash bits, and below them one more than the number of a write.
+    slots: Vec<u32>,
+    number_mask: u32,
+}
+
+impl WriteIndex {
+    pub(super) fn with_capacity(n_writes: usize) -> WriteIndex {
+        let numbers = (n_writes + 1).next_power_of_two();
+        WriteIndex { slots: vec![0; 2 * numbers], number_mask: (numbers - 1) as u32 }
+    }
+
+    /// Loads the slots of the next [`BATCH`] lookups, so that their cache misses overlap.
+    #[inline]
+    pub(super) fn prefetch(&self, lookups: impl Iterator<Item = (u32, Content)>) {
+        let slot = |(key, value)| self.slots[hash(key, value) as usize & (self.slots.len() - 1)];
+        std::hint::black_box(lookups.take(BATCH).map(slot).fold(0, |all, slot| all | slot));
+    }
+
+    /// The write, or the empty slot for it and the hash bits to store there.
+    #[inline]
+    fn probe(&self, writes: &[Write], key: u32, value: Content) -> Result<u32, (usize, u32)> {
+        let hash = hash(key, value);
+        let tag = (hash >> 32) as u32 & !self.number_mask;
+        let mut position = hash as usize;
+        loop {
+            position &= self.slots.len() - 1;
+            let slot = self.slots[position];
+            if slot == 0 {
+                return Err((position, tag));
+            }
+            if slot & !self.number_mask == tag {
+                let number = (slot & self.number_mask) - 1;
+                let write = &writes[number as usize];
+                if (write.key, write.value) == (key, value) {
+                    return Ok(number);
+                }
+            }
+            position += 1;
+        }
+    }
+
+    #[inline]
+    pub(super) fn find(&self, writes: &[Write], key: u32, value: Content) -> Option<u32> {
+        self.probe(writes, key, value).ok()
+    }
+
+    /// Adds a write, and returns the first one with its key and value.
+    #[inline]
+    pub(super) fn insert(&mut self, writes: &[Write], number: u32) -> u32 {
+        let write = &writes[number as usize];
+        self.probe(writes, write.key, write.value).unwrap_or_else(|(position, tag)| {
+            self.slots[position] = tag | (number + 1);
+            number
+        })
+    }
+}
+
+#[inline]
+fn hash(key: u32, value: Content) -> u64 {
+    let bits = match value {
+        Content::Null => u64::MAX,
+        Content::Integer(integer) => integer as u64,
+        Content::Text(number) => !u64::from(number) << 1,
+    };
+    let mix = |bits: u64| {
+        let product = u128::from(bits) * 0x9e37_79b9_7f4a_7c15;
+        (product >> 64) as u64 ^ product as u64
+    };
+    mix(mix(bits) ^ u64::from(key))
+}

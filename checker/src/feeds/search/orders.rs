@@ -1,0 +1,162 @@
+//! Every order of the operations that their times and reads allow.
+
+use super::matching::Matching;
+use super::problem::{Constraints, Problem, SIZE_MAX, Set, Stream, members};
+use crate::history::feeds::Content;
+
+/// What an execution has to explain.
+#[derive(Clone, Copy)]
+pub(super) struct Settings<'a> {
+    pub(super) streams: &'a [Stream],
+    pub(super) uses_reads: bool,
+    /// Whether a feed that fell silent owes every change before its silence.
+    pub(super) liveness: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Explained,
+    Impossible,
+    OutOfSteps,
+}
+
+/// The start of an execution.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Prefix {
+    operations: Set,
+    /// The earliest time at which its last operation took effect.
+    time_ns: u64,
+    pub(super) changes: Set,
+    /// The last change of each key.
+    current: Set,
+    /// Deletes of keys that were absent.
+    pub(super) idle_deletes: Set,
+    /// Deletes of keys that were absent before their transaction.
+    pub(super) undoing_deletes: Set,
+}
+
+/// One position in an order.
+#[derive(Clone, Copy)]
+pub(super) struct Placed {
+    pub(super) operation: usize,
+    pub(super) earliest_ns: u64,
+    /// The changes of the operations before it.
+    pub(super) changes_before: Set,
+}
+
+pub(super) struct Solver<'a> {
+    pub(super) problem: &'a Problem,
+    pub(super) settings: Settings<'a>,
+    constraints: Constraints,
+    steps_left: u64,
+    pub(super) order: Vec<Placed>,
+    /// The position of each operation that is in the order.
+    pub(super) positions: [usize; SIZE_MAX],
+    pub(super) matching: Matching,
+}
+
+/// Searches for an execution. Also returns how many steps that took.
+pub(super) fn solve(problem: &Problem, settings: Settings<'_>, steps_max: u64) -> (Outcome, u64) {
+    let mut solver = Solver {
+        problem,
+        settings,
+        constraints: Constraints::new(problem, settings.streams),
+        steps_left: steps_max,
+        order: Vec::new(),
+        positions: [0; SIZE_MAX],
+        matching: Matching::new(problem, settings.streams),
+    };
+    let outcome = match solver.extend(Prefix::default()) {
+        true => Outcome::Explained,
+        false if solver.steps_left == 0 => Outcome::OutOfSteps,
+        false => Outcome::Impossible,
+    };
+    (outcome, steps_max - solver.steps_left)
+}
+
+impl Solver<'_> {
+    /// False if no steps are left.
+    pub(super) fn spend(&mut self, steps: usize) -> bool {
+        self.steps_left = self.steps_left.saturating_sub(steps as u64);
+        self.steps_left > 0
+    }
+
+    /// Whether some order that begins so explains the feeds.
+    fn extend(&mut self, prefix: Prefix) -> bool {
+        let problem = self.problem;
+        let operations = &problem.operations;
+        if !self.spend(operations.len() + 1) {
+            return false;
+        }
+        let missing = self.constraints.required & !prefix.operations;
+        if missing == 0 && self.match_streams(&prefix, 0) {
+            return true;
+        }
+        let deadline_ns =
+            members(missing).map(|it| self.constraints.by_ns[it]).min().unwrap_or(u64::MAX);
+        let mut candidates: Set = 0;
+        for (number, operation) in operations.iter().enumerate() {
+            let is_possible = prefix.operations & 1 << number == 0
+                && self.constraints.predecessors[number] & !prefix.operations == 0
+                && operation.after_ns <= deadline_ns
+                && (!self.settings.uses_reads
+                    || operation.reads.iter().all(|&(key, value, is_equal)| {
+                        (self.value(prefix.current & key) == value) == is_equal
+                    }));
+            // A read that has begun and fits loses nothing by coming now.
+            if is_possible && operation.changes == 0 && operation.after_ns <= prefix.time_ns {
+                candidates = 1 << number;
+                break;
+            }
+            candidates |= Set::from(is_possible) << number;
+        }
+        members(candidates).any(|number| {
+            let next = self.apply(prefix, number);
+            self.positions[number] = self.order.len();
+            self.order.push(Placed {
+                operation: number,
+                earliest_ns: next.time_ns,
+                changes_before: prefix.changes,
+            });
+            let is_explained = self.extend(next);
+            self.order.pop();
+            is_explained
+        })
+    }
+
+    /// The value of a key, given its last change or none.
+    fn value(&self, last: Set) -> Content {
+        members(last).next().map_or(self.problem.initial, |it| self.problem.changes[it].value)
+    }
+
+    fn apply(&self, prefix: Prefix, number: usize) -> Prefix {
+        let operation = &self.problem.operations[number];
+        let mut next = Prefix {
+            operations: prefix.operations | 1 << number,
+            time_ns: prefix.time_ns.max(operation.after_ns),
+            changes: prefix.changes | operation.changes,
+            ..prefix
+        };
+        for index in members(operation.changes) {
+            let change = &self.problem.changes[index];
+            let deletes_absent = |current: Set| {
+                let before = self.value(current & change.same_key);
+                Set::from((before, change.value) == (Content::Null, Content::Null)) << index
+            };
+            next.idle_deletes |= deletes_absent(next.current);
+            next.undoing_deletes |= deletes_absent(prefix.current);
+            next.current = next.current & !change.same_key | 1 << index;
+        }
+        next
+    }
+
+    /// The changes that every feed shows before this one, and those that it shows after it. The
+    /// changes of one transaction have an order only if they have one key.
+    pub(super) fn around(&self, prefix: &Prefix, index: usize) -> (Set, Set) {
+        let change = &self.problem.changes[index];
+        let earlier = self.order[self.positions[change.operation]].changes_before;
+        let together = self.problem.operations[change.operation].changes;
+        let (own, lower) = (together & change.same_key & !(1 << index), (1 << index) - 1);
+        (earlier | own & lower, prefix.changes & !earlier & !together | own & !lower)
+    }
+}
