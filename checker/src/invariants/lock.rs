@@ -62,6 +62,8 @@ fn judge(object: &Object<'_>) -> Ruling {
 
 fn holds(object: &Object<'_>) -> Vec<Hold> {
     let lease_ns = lease_ms(object.history).map(|ms| ms.saturating_mul(NS_PER_MS));
+    // A header that says when locks run out also says that they are kept until then.
+    let keeps_locks = object.history.is_recorded() || lease_ns.is_some();
     let mut by_process: BTreeMap<u64, Vec<Act<'_>>> = BTreeMap::new();
     for act in object.with_failed() {
         by_process.entry(act.process()).or_default().push(act);
@@ -70,7 +72,7 @@ fn holds(object: &Object<'_>) -> Vec<Hold> {
     for acts in by_process.values_mut() {
         acts.light_sort_by_key(|act| act.began_ns);
         for (act, next) in acts.iter().zip(acts.iter().skip(1)) {
-            let is_proved = object.history.is_recorded() || next.f == "release" && next.is_ok();
+            let is_proved = keeps_locks || next.f == "release" && next.is_ok();
             if act.f != "acquire" || !act.is_ok() || !is_proved {
                 continue;
             }

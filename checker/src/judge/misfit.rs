@@ -119,7 +119,7 @@ pub(super) fn unless_misfit(
         fit if is_unwrapped(&reading) => fit.misfits.is_empty(),
         fit => fit.holds(),
     };
-    if !is_known || readings().any(fits) {
+    if !is_known || all.are_values_given || readings().any(fits) {
         return judgement;
     }
     let history = &readings().find(|reading| !is_unwrapped(reading)).unwrap_or(&all.main).history;

@@ -221,6 +221,7 @@ pub(super) fn verify(
     }
     let readings = history_file::understand(history_path, reading)?;
     let history = &readings.main.history;
+    history_file::refuse_unportable(history, "a proof")?;
     let name = HistoryName::of(history_path, history)?;
     if header.history != name {
         let what = format!(

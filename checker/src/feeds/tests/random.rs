@@ -143,28 +143,6 @@ fn long_histories_of_healthy_stores_are_never_accused() {
     }
 }
 
-#[test]
-#[ignore = "TEMP"]
-fn temp_more() {
-    let var = |name: &str| std::env::var(name).unwrap().parse::<u64>().unwrap();
-    if var("OPS") == 0 {
-        eprintln!("{:?}", compare(var("SEED"), var("N") as usize));
-        return;
-    }
-    let mut rng = ChaCha8Rng::seed_from_u64(var("SEED"));
-    let mut open = 0;
-    for number in 0..var("N") {
-        let lines = healthy(&mut rng, var("OPS")).lines();
-        let judged = crate::feeds::judge(&History::read(lines.as_bytes()).unwrap(), true, None);
-        open += usize::from(judged.notes.iter().any(|it| it.contains("counts and")));
-        assert!(
-            judged.findings.iter().all(|it| it.class.is_none()),
-            "{number} {judged:?}:\n{lines}"
-        );
-    }
-    eprintln!("open {open}");
-}
-
 /// Compares the checker with the oracle. For each fault: how many histories no execution explains,
 /// and how many of those the rules for large histories find alone.
 fn compare(seed: u64, n_histories: usize) -> [[u32; 2]; FAULTS.len()] {

@@ -8,6 +8,8 @@ use serde_json::Value;
 
 use super::edn::Form;
 use super::edn::json::{form_of, is_keyword, json_of};
+use crate::history::History;
+use crate::history::names::Names;
 
 /// The name of a key.
 pub(super) fn name_of(key: &Form) -> String {
@@ -17,6 +19,23 @@ pub(super) fn name_of(key: &Form) -> String {
         Form::Text(text) if looks_like_another(text) => Value::from(text.as_str()).to_string(),
         Form::Text(text) => text.clone(),
         other => json_of(other),
+    }
+}
+
+/// A name without the quotes that tell the string `"k"` from the keyword `:k`.
+pub(super) fn unquoted(name: &str) -> String {
+    quoted(name).unwrap_or_else(|| name.to_owned())
+}
+
+/// Gives the keys of operations the plain names that the events of a feed have, unless two keys would
+/// then be one.
+pub(super) fn unquote_all(history: &mut History) {
+    let mut plain = Names::default();
+    for name in history.keys.iter() {
+        plain.intern(&unquoted(name));
+    }
+    if plain.len() == history.keys.len() {
+        history.keys = plain;
     }
 }
 

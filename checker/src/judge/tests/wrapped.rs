@@ -81,7 +81,8 @@ fn a_register_that_holds_nothing_may_be_read_as_something_empty() {
 fn a_text_may_be_read_as_the_numbers_of_its_bytes() {
     decides(&[write("71"), read("[55 49]"), write("72"), read("[55 50]")], Valid);
     check(&[write("71"), read("[55 49]"), write("72"), read("[55 49]")], Invalid);
-    assert_eq!(with(&edn(&[write("71"), read("[55 51]")]), Spellings::Alike), Unknown);
+    check(&[write("71"), read("[55 51]")], Unknown);
+    assert_eq!(with(&edn(&[write("71"), read("[55 51]")]), Spellings::Alike), Invalid);
 }
 
 #[test]

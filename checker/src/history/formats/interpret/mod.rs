@@ -77,6 +77,8 @@ pub struct Interpretations {
     pub(crate) doubted: Vec<MayHaveFailed>,
     /// Whether the file lacks the begins or the ends of operations, which order them in real time.
     pub(crate) lacks_real_time: bool,
+    /// Whether the user has said how values are compared, or what they are at first.
+    pub(crate) are_values_given: bool,
     /// Fields of operations whose meaning is unknown.
     pub(crate) ignored_fields: Vec<String>,
     /// The functions that the user ignores, each with the number of its operations.
@@ -140,6 +142,7 @@ fn interpretations(
         fields: given.options.fields.clone(),
         doubted: Vec::new(),
         lacks_real_time: false,
+        are_values_given: given.options.values.is_some() || given.options.initial.is_some(),
         ignored_fields: Vec::new(),
         dropped_functions: Vec::new(),
     };
@@ -214,6 +217,11 @@ fn understood(
 ) -> Result<Read, ReadError> {
     if choice.tuples {
         keys::split(&mut history, given.format)?;
+    }
+    if !history.feeds.openings.is_empty()
+        && matches!(given.format, Format::Edn | Format::PorcupineKv)
+    {
+        super::keys::unquote_all(&mut history);
     }
     if given.options.fields.is_verbatim() {
         check_functions(&history)?;

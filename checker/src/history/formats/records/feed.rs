@@ -12,6 +12,7 @@ use super::source::at;
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::feeds::Feeds;
 use crate::history::formats::edn::json::without_keywords;
+use crate::history::formats::keys::unquoted;
 
 /// One line of a feed.
 pub(super) struct FeedLine {
@@ -75,7 +76,7 @@ impl FeedLine {
     /// If its fields are not those of a feed.
     pub(super) fn add_to(&self, feeds: &mut Feeds, time_ns: u64) -> Result<(), ReadError> {
         let mut json = format!("{{\"time\":{time_ns},{}}}", self.members);
-        if json.contains("{\":") {
+        if json.contains("{\":") || json.contains(":\":") {
             json = without_keywords(&json);
         }
         let taken = feeds.take(json.as_bytes(), self.line);
@@ -86,6 +87,6 @@ impl FeedLine {
 fn quoted(json: &str) -> String {
     match json {
         "null" => json.to_owned(),
-        _ => serde_json::Value::from(words(json)).to_string(),
+        _ => serde_json::Value::from(unquoted(&words(json))).to_string(),
     }
 }

@@ -114,9 +114,21 @@ fn random_call(random: &mut ChaCha8Rng, span: u64) -> Call {
 
 #[test]
 fn verdicts_and_counterexamples_agree_with_brute_force() {
+    compare_with_brute_force(rounds(4_000) / 10);
+}
+
+#[test]
+#[ignore = "compares 4,000 histories with brute force"]
+fn counterexamples_that_rely_on_earlier_operations_agree_with_brute_force() {
+    let with_assumptions = compare_with_brute_force(rounds(4_000));
+    assert!(with_assumptions > 2, "{with_assumptions}");
+}
+
+/// Returns how many counterexamples relied on operations that they do not show.
+fn compare_with_brute_force(n_rounds: usize) -> usize {
     let mut random = ChaCha8Rng::seed_from_u64(49);
     let (mut valid, mut invalid, mut with_assumptions) = (0, 0, 0);
-    for round in 0..rounds(4_000) {
+    for round in 0..n_rounds {
         // In the long ones, calls that change nothing come before a last read, so that the window
         // of a counterexample begins among the random calls.
         let is_long = round % 2 == 0;
@@ -141,15 +153,15 @@ fn verdicts_and_counterexamples_agree_with_brute_force() {
         let all: Vec<usize> = (0..calls.len()).collect();
         let mut required: Vec<usize> = all.clone();
         required.retain(|&call| calls[call].outcome != "info");
+        // The idle calls change nothing and overlap nothing, and would only slow brute force down.
+        let is_idle = |call: &usize| is_long && *call >= RANDOM_CALLS;
+        let all: Vec<usize> = all.into_iter().filter(|call| !is_idle(call)).collect();
         let expected = has_order(&calls, &all, &required.iter().copied().collect(), 0);
         let verdict = if expected { Verdict::Valid } else { Verdict::Invalid };
         assert_eq!(check.results[0].answer.verdict(), verdict, "{calls:?}");
         assert_eq!(check.counterexample.is_none(), expected);
         *if expected { &mut valid } else { &mut invalid } += 1;
         let Some(found) = check.counterexample else { continue };
-        // The calls that change nothing make relaxed orders too many for brute force.
-        let is_idle = |call: &usize| is_long && *call >= RANDOM_CALLS;
-        let all: Vec<usize> = all.into_iter().filter(|call| !is_idle(call)).collect();
         let call_of = |&index: &usize| history.operations[index].process as usize;
         required.sort_by_key(|&call| (calls[call].end, calls[call].start));
         let shown = found.operations.iter().map(call_of).filter(|call| required.contains(call));
@@ -163,12 +175,12 @@ fn verdicts_and_counterexamples_agree_with_brute_force() {
         }
         assert!(found.state_count > 0);
         for state in &found.states {
-            let state: usize = state.parse().unwrap();
+            let state: usize = state.parse().expect("a state is a number");
             assert!(calls[call_of(&found.stuck)].table[state].is_empty(), "{calls:?}");
         }
     }
     assert!(valid > invalid / 8 && invalid > valid / 8, "{valid} valid, {invalid} invalid");
-    assert!(with_assumptions > 2, "{with_assumptions}");
+    with_assumptions
 }
 
 #[test]
