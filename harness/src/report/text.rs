@@ -32,7 +32,7 @@ pub(super) fn verdict(report: &Report, witness_at: &WitnessAt, limits: &Limits) 
         lines.push(format!("  program under test: {}", shown(&program.describe())));
     }
     lines.push(format!("  {}", operations(&report.numbers)));
-    if report.header.is_some() || !report.numbers.faults.is_empty() {
+    if report.header.as_ref().is_some_and(names_a_run) || !report.numbers.faults.is_empty() {
         let faults = faults(&report.numbers.faults, &report.objects.evidence.refusals);
         lines.push(format!("  {}", shortened(&faults, limits.line_chars)));
     }
@@ -78,9 +78,14 @@ pub(super) fn set_off(lines: &[String]) -> String {
     if lines.is_empty() { String::new() } else { format!("\n{}", block(lines)) }
 }
 
+/// Whether a header says more than how a foreign file is to be read.
+fn names_a_run(header: &Header) -> bool {
+    header.is_of_run() || header.clients > 0 || !(header.run.is_empty() && header.system.is_empty())
+}
+
 /// `quorum N=3 R=1 W=1, 5 nodes, register, 10 clients, seed 7`.
 fn subject(header: Option<&Header>, numbers: &Numbers) -> String {
-    let Some(header) = header else {
+    let Some(header) = header.filter(|header| names_a_run(header)) else {
         let kinds: Vec<String> = numbers.kinds.iter().take(5).map(|kind| shown(kind)).collect();
         return format!(
             "a history that Squall did not record; operations: {}",

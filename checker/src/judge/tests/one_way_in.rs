@@ -76,7 +76,7 @@ fn lines(random: &mut ChaCha8Rng, notation: Notation) -> Vec<Line> {
             3 | 4 => (read, json!(null), held.clone()),
             kind => {
                 extra.extend((kind == 5).then(|| ("expected", json!(process))));
-                extra.extend((kind == 6).then(|| ("nx", json!(true))));
+                extra.extend((kind == 6).then_some(("nx", json!(true))));
                 held = value.clone();
                 (write, value.clone(), value)
             }
