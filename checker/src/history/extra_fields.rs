@@ -61,6 +61,25 @@ impl ExtraFields {
         self.names.iter()
     }
 
+    /// The table in which some fields are replaced by those that `replace` returns for their name and
+    /// value; `None` if it replaces none.
+    pub(super) fn with_replacements(
+        &self,
+        replace: impl Fn(&str, &str) -> Option<Vec<(String, String)>>,
+    ) -> Option<ExtraFields> {
+        let fields = || self.entries.iter().map(|entry| (entry.line, self.field(entry)));
+        fields().find_map(|(_, (name, json))| replace(name, json))?;
+        let (info_times, status_names) = (self.info_times.clone(), self.status_names.clone());
+        let mut table = ExtraFields { info_times, status_names, ..ExtraFields::default() };
+        for (line, (name, json)) in fields() {
+            match replace(name, json) {
+                Some(fields) => fields.iter().for_each(|(name, json)| table.push(line, name, json)),
+                None => table.push(line, name, json),
+            }
+        }
+        Some(table)
+    }
+
     /// Each name with the first value that it has.
     pub(crate) fn first_values(&self) -> impl Iterator<Item = (&str, &str)> {
         let mut is_seen = vec![false; self.names.len()];

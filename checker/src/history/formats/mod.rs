@@ -49,7 +49,7 @@ pub use self::independent::Independent;
 use self::interpret::Given;
 pub use self::interpret::{Interpretation, Interpretations, Order, Spellings};
 pub(crate) use self::normalize::leftovers::listed;
-use self::normalize::{functions, leftovers};
+use self::normalize::{functions, leftovers, nested};
 pub use self::records::FieldNames;
 use self::records::Writing;
 pub(crate) use self::records::is_function;
@@ -222,6 +222,7 @@ fn understand_as(
     leftovers::check_given_names(&history, fields, &dropped)?;
     if !history.is_recorded() && !fields.is_verbatim() {
         functions::translate(&mut history, fields, format, &open);
+        nested::open_objects(&mut history, fields);
     }
     if matches!(format, Format::Edn | Format::PorcupineKv | Format::JepsenLog) {
         history.annotations_mut().is_edn = true;

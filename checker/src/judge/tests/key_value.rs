@@ -62,6 +62,8 @@ fn conditions_apply_to_changes() {
         (Invalid, &[PUT, r#"delete "expected":"x""#]),
         (Valid, &[PUT, r#"put "value":"b","expected":"x","result":false"#, GET]),
         (Invalid, &[PUT, r#"put "value":"b","nx":true"#]),
+        (Invalid, &[PUT, r#"put "value":"b","headers":{"If-None-Match":"*","Date":1}"#]),
+        (Valid, &[PUT, r#"put "value":"b","options":{"nx":false}"#, r#"get "value":"b""#]),
         (Valid, &[PUT, r#"put "value":"b","nx":false"#, r#"get "value":"b""#]),
         (
             Valid,

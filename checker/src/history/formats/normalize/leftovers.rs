@@ -106,7 +106,7 @@ fn first_doubt(all: &Interpretations, open: &Open) -> Option<String> {
         ));
     }
     let functions: Vec<&str> = history.functions.iter().filter(|name| !is_function(name)).collect();
-    if !functions.is_empty() && !given.is_verbatim() && given.model().is_none() {
+    if !functions.is_empty() && !given.is_verbatim() {
         let (names, option) = (listed(&functions), ignoring(&functions));
         return Some(format!(
             "no model has {names}; write one with `--model-program`, or to leave these operations out type `{option}`"

@@ -4,6 +4,7 @@
 //! | module | turns | into |
 //! |---|---|---|
 //! | [`functions`] | other names of functions, ignored functions | Squall's names |
+//! | [`nested`] | `"options":{"nx":true}` | the field `options.nx` |
 //! | [`absence`] | 404, `found: false`, the result of a delete | reads of nothing, conditional deletes |
 //! | [`grouping`] | a column with the transaction | transactions |
 //! | [`conditions`] | `expected`, `nx`, `if_match` | compare-and-sets, [`KeyDetail`]s |
@@ -24,6 +25,7 @@ mod expiry;
 pub(super) mod functions;
 mod grouping;
 pub(super) mod leftovers;
+pub(super) mod nested;
 mod ranges;
 
 use std::cell::RefCell;
