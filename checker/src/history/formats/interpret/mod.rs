@@ -19,6 +19,7 @@ mod questions;
 mod readings;
 mod stored;
 mod transactions;
+mod unwritten;
 mod wrapped;
 
 use std::cell::RefCell;
@@ -30,10 +31,8 @@ pub use self::answers::with_returned_elements;
 pub(crate) use self::answers::{Elements, returned_elements};
 pub(super) use self::begins::add_turns;
 pub(crate) use self::failures::MayHaveFailed;
-pub use self::initial::{
-    Nulls, Unwritten, flag as initial_flag, with_count, with_first_writes, with_initial,
-};
-pub(crate) use self::initial::{REAL_NULL, has_ranges};
+pub(crate) use self::initial::REAL_NULL;
+pub use self::initial::{Nulls, flag as initial_flag, with_count, with_initial};
 use self::keys::Tuples;
 pub use self::order::Order;
 pub(super) use self::possible_key::PossibleKey;
@@ -42,6 +41,8 @@ use self::readings::Read;
 pub(crate) use self::transactions::{
     Part, has_read, is_answered_otherwise, keys_of, name_of, steps,
 };
+pub(crate) use self::unwritten::has_ranges;
+pub use self::unwritten::{Unwritten, with_first_writes};
 use super::normalize::{self, Context, Question};
 use super::text::Open;
 use super::{FieldNames, Format, Independent, ReadOptions, listed};
