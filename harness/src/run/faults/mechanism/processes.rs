@@ -105,14 +105,31 @@ impl Injector for Processes {
         Box::pin(async {
             for member in self.cluster.nodes() {
                 let Some(init_pid) = self.cluster.target(&member.id).init_pid else { continue };
-                let is_paused = blocking(move || Ok(process::is_paused(init_pid)?)).await;
-                if is_paused.context("look at the processes")? {
+                let is_paused = move || Ok(process::is_paused(init_pid)?);
+                let stays_paused =
+                    blocking(move || holds_throughout(SIGNAL_BOUND, is_paused)).await;
+                if stays_paused.context("look at the processes")? {
                     return Ok(Some(format!("all processes of {} are stopped", member.id)));
                 }
             }
             Ok(None)
         })
     }
+}
+
+/// Whether the condition is true at every check during `bound`.
+///
+/// One check cannot detect a leftover pause: the tracer of clock faults stops a process for a
+/// moment at every `exec`, which looks the same in `/proc`.
+fn holds_throughout(bound: Duration, mut condition: impl FnMut() -> Result<bool>) -> Result<bool> {
+    let began = Instant::now();
+    while condition()? {
+        if began.elapsed() >= bound {
+            return Ok(true);
+        }
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    Ok(false)
 }
 
 /// Kills a node, if it runs, and waits for its end. What its disk held of it is done if the power
@@ -168,4 +185,16 @@ async fn prove_return(cluster: &Cluster, node: &str, still_down: bool, until: In
     let incarnation = status.ok().and_then(|status| status.incarnation);
     let ok = cluster.saw_incarnation(node, incarnation);
     Seen::Returned { ok, node: node.to_owned(), launched: true, incarnation }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_brief_stop_by_the_clock_tracer_is_not_a_leftover_pause() {
+        let mut stopped = [true, true, false].into_iter();
+        assert!(!holds_throughout(Duration::MAX, || Ok(stopped.next().unwrap())).unwrap());
+        assert!(holds_throughout(Duration::from_millis(5), || Ok(true)).unwrap());
+    }
 }
