@@ -132,7 +132,7 @@ impl Writes {
                 Function::Read => continue,
                 Function::Write => {}
                 Function::Cas | Function::Other(_) => {
-                    return Err("it has operations other than reads and writes".into());
+                    return Err("the key has operations other than reads and writes".into());
                 }
             }
             if operation.outcome == Outcome::Fail {

@@ -73,7 +73,7 @@ impl Reference<'_> {
                 let (one, other) = (words::feed(opening), words::feed(reference));
                 return Some(Broken {
                     rule: Rule::Contradicted,
-                    message: format!("{one} and {other} show two changes in different orders"),
+                    message: format!("{one} and {other} delivered two changes in different orders"),
                     evidence: evidence(&[self.order[position].1, self.order[before].1]),
                 });
             }
@@ -89,7 +89,7 @@ impl Reference<'_> {
                 return Some(Broken {
                     rule: Rule::Lost,
                     message: format!(
-                        "{} lost {}, which {} showed",
+                        "{} lost {}, which {} delivered",
                         words::feed(opening),
                         words::event(context, &reference.items[lost as usize]),
                         words::feed(reference)

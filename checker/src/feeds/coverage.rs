@@ -87,10 +87,12 @@ impl<'a> Coverage<'a> {
     pub(super) fn undecided(&self, context: &Context<'_>) -> Option<RuleFinding> {
         let history = context.history;
         if self.n_events == 0 {
-            let message = "no feed showed a change, so nothing is proved of feeds";
+            let message = "no change feed delivered an event, so change feeds were not tested";
             let last = history.feeds.openings.iter().rev().find_map(|it| it.closed.as_ref());
-            let why = last.map(|end| format!("line {}: closed: {}", end.line, end.why));
-            let remedy = "check that the client opens a feed and that the workload writes";
+            let why = last
+                .map(|end| format!("line {}: the subscription was closed: {}", end.line, end.why));
+            let remedy =
+                "check that the client subscribes to a change feed and that the workload writes";
             return Some(crate::judge::account::vacuous(FEEDS, message, remedy).with_evidence(why));
         }
         let unknown = |message: String, item: Option<&Item>| {
@@ -106,16 +108,20 @@ impl<'a> Coverage<'a> {
             } else if self.keys_match_nothing() {
                 ("no event has a key that a client used".to_owned(), self.foreign.first)
             } else if self.opaque.count > 0 {
-                (format!("their keys have {OTHER_OPERATIONS}"), self.opaque.first)
+                (format!("the events' keys have {OTHER_OPERATIONS}"), self.opaque.first)
             } else {
                 ("no event has a value that a client wrote".to_owned(), self.unwritten.first)
             };
-            return unknown(format!("feeds were compared with no write: {why}"), item);
+            return unknown(
+                format!("no change feed event could be matched to a write: {why}"),
+                item,
+            );
         }
         if let Some(opening) = self.stranger.filter(|_| !is_recorded).map(|it| context.opening(it))
         {
             let message = format!(
-                "{} was compared with no write: none of its events has a key that a client used",
+                "{} could not be compared with any write: none of its events has a key that a \
+                 client used",
                 words::feed(opening)
             );
             return unknown(message, opening.items.iter().find(|it| it.what != What::Bookmark));
@@ -123,7 +129,8 @@ impl<'a> Coverage<'a> {
         if self.identifies_a_change {
             return None;
         }
-        let message = "feeds cannot be judged: their events have no revisions, and no value in them was written once";
+        let message = "change feeds cannot be checked: their events have no revisions, and none has a value \
+             that was written exactly once";
         unknown(message.to_owned(), None)
     }
 
@@ -134,36 +141,42 @@ impl<'a> Coverage<'a> {
             return Vec::new();
         }
         let events = |count| words::plural(count, "event");
-        let openings = words::plural(context.history.feeds.openings.len(), "opening");
-        let mut notes =
-            vec![format!("change feeds were judged too: {} in {openings}", events(self.n_events))];
+        let openings = words::plural(context.history.feeds.openings.len(), "subscription");
+        let mut notes = vec![format!(
+            "change feeds were also checked: {} in {openings}",
+            events(self.n_events)
+        )];
         let uncompared = [
-            (self.foreign, "of keys that no client used".to_owned()),
-            (self.opaque, format!("of keys with {OTHER_OPERATIONS}")),
+            (self.foreign, "on keys that no client used".to_owned()),
+            (self.opaque, format!("on keys with {OTHER_OPERATIONS}")),
             (self.unwritten, "with values that no client wrote".to_owned()),
         ];
         for (Tally { count, first }, which) in uncompared {
             notes.extend(first.map(|first| {
                 let (events, line) = (events(count), first.line);
-                format!("not compared with writes: {events} {which}, the first on line {line}")
+                format!(
+                    "change feed events that were not compared with writes: {events} {which}; the \
+                     first is on line {line}"
+                )
             }));
         }
         if n_unsearched > 0 {
             notes.push(format!(
-                "checked by counts and times only, as the history is too large to try every order: \
-                 {} that more than one write may have caused",
+                "{} could match more than one write; the history is too large to try every order, \
+                 so such events were checked only by count and timing",
                 events(n_unsearched)
             ));
         }
         if !context.clock.uses_file_times {
-            let note = "the times of feed lines were not used, as operations are ordered by lines";
+            let note = "the timestamps of change feed events were not used, because operations are \
+                 ordered by line";
             notes.push(note.to_owned());
         }
         notes
     }
 }
 
-const OTHER_OPERATIONS: &str = "other operations than reads, writes and deletes";
+const OTHER_OPERATIONS: &str = "operations other than reads, writes and deletes";
 
 /// Whether two processes showed one change, so that they were compared with each other.
 fn feeds_overlap(context: &Context<'_>) -> bool {

@@ -142,7 +142,8 @@ impl Known {
         Some(Broken {
             rule: Rule::OutOfOrder,
             message: format!(
-                "revisions went back in time: feeds showed {}, which was written after {}",
+                "revisions went backwards: change feeds delivered {}, although it was written \
+                 after {}",
                 words::event(context, lower.item(context)),
                 words::event(context, higher.item(context))
             ),
@@ -192,7 +193,7 @@ fn contradiction(context: &Context<'_>, first: &Event, other: &Event) -> Option<
     (differ && !may_be_rewritten).then(|| Broken {
         rule: Rule::Contradicted,
         message: format!(
-            "two feeds differ in what `{}` was changed to at revision {}",
+            "two change feeds disagree on the value of `{}` at revision {}",
             words::key(context, first.key),
             first.revision
         ),

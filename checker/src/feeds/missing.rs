@@ -116,13 +116,14 @@ impl<'a> Missing<'a> {
         let first = first_owed(&self.progress(event.key))?;
         let (rule, lost) = match is_passed(event) && !context.allowed.coalesced {
             true => (Rule::Lost, "lost"),
-            false => (Rule::NeverCame, "never showed"),
+            false => (Rule::NeverCame, "never delivered"),
         };
         let next = seen.after(event.revision).filter(|_| !context.allowed.per_key);
         let next = next.or(complete(event.key).map(|(_, item)| item));
         let evidence = [
             format!(
-                "line {}: this feed was opened, and owes all from revision {first} on",
+                "line {}: the subscription started and must deliver every change from revision \
+                 {first} on",
                 opening.line
             ),
             words::item(context, event.item(context)),
@@ -130,7 +131,7 @@ impl<'a> Missing<'a> {
         Some(Broken {
             rule,
             message: format!(
-                "{} {lost} {}, which {} showed",
+                "{} {lost} {}, which {} delivered",
                 words::feed(opening),
                 words::event(context, event.item(context)),
                 words::feed(context.opening(event.opening as usize))
@@ -218,18 +219,20 @@ impl<'a> Missing<'a> {
             evidence.push(words::operation(context, write.confirmed_by));
         }
         if write.is_ambiguous {
-            evidence
-                .push("every event that looks like this write is needed for another one".into());
+            evidence.push(
+                "every event that matches this write is already accounted for by another write"
+                    .into(),
+            );
         }
         let what = words::change(context, write.key, write.value, None);
         if !is_passed {
             let (end, _) = context.clock.silence(opening)?;
             evidence.push(format!(
-                "line {}: the feed was still open, and had been silent for {} ms",
+                "line {}: the subscription was still open and had delivered nothing for {} ms",
                 end.line,
                 end.waited_ms.unwrap_or_default()
             ));
-            let message = format!("{} never showed {what}", words::feed(opening));
+            let message = format!("{} never delivered {what}", words::feed(opening));
             return Some(Broken { rule: Rule::NeverCame, message, evidence });
         }
         let scope = context.allowed.scope(write.key);

@@ -142,10 +142,10 @@ fn findings(mut broken: Vec<Broken>, restless: Option<&str>) -> Vec<RuleFinding>
     let mut findings: Vec<RuleFinding> = Vec::new();
     for same in broken.chunk_by(|one, other| one.rule == other.rule) {
         let Broken { rule, message, evidence } = &same[0];
-        let more = (same.len() > 1).then(|| format!("{} more like this", same.len() - 1));
+        let more = (same.len() > 1).then(|| format!("{} more of the same kind", same.len() - 1));
         let finding = match restless.filter(|_| *rule == Rule::NeverCame) {
             Some(why) => {
-                let message = format!("{message}, but liveness cannot be judged: {why}");
+                let message = format!("{message}, but liveness cannot be checked: {why}");
                 RuleFinding::new(FEEDS, Verdict::Unknown, message)
             }
             None if *rule == Rule::NeverCame => {

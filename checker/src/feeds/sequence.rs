@@ -188,7 +188,7 @@ impl<'a> Sequence<'a> {
 
     fn again(&mut self, before: u32, event: Event) {
         if !self.context.allowed.again {
-            let what = format!("showed {} twice within one opening", self.change(event));
+            let what = format!("delivered {} twice within one subscription", self.change(event));
             self.report(Rule::Again, what, vec![self.line(before), self.line(event.item)]);
         }
     }
@@ -210,7 +210,10 @@ impl<'a> Sequence<'a> {
             return false;
         }
         if has_values && value != event.value {
-            let what = format!("showed {} and another value at that revision", self.change(event));
+            let what = format!(
+                "delivered {} and also a different value at the same revision",
+                self.change(event)
+            );
             self.report(Rule::Contradicted, what, vec![self.line(before), self.line(event.item)]);
         } else {
             self.again(before, event);
@@ -230,8 +233,11 @@ impl<'a> Sequence<'a> {
         let revisions = earlier.revision.zip(event.revision);
         if revisions.is_some_and(|(one, other)| one != other) {
             if !context.has_retries {
-                let what =
-                    format!("showed {}, a write that has another revision", self.change(event));
+                let what = format!(
+                    "delivered {}, but the same write was also delivered with a different \
+                         revision",
+                    self.change(event)
+                );
                 let operation = self.operation(context.write(write).operation);
                 let evidence =
                     vec![words::item(context, earlier), self.line(event.item), operation];
@@ -250,7 +256,7 @@ impl<'a> Sequence<'a> {
     fn after_invocation(&mut self, event: Event, write: &Write) {
         let item = self.item(event.item);
         if self.context.clock.arrived(item) < write.after_ns {
-            let what = format!("showed {} before its write was invoked", self.change(event));
+            let what = format!("delivered {} before that write was invoked", self.change(event));
             let evidence =
                 vec![words::arrival(self.context, item), self.operation(write.operation)];
             self.report(Rule::Invented, what, evidence);
@@ -261,7 +267,8 @@ impl<'a> Sequence<'a> {
     fn by_revision(&mut self, revision: i64, event: Event, progress: &Progress) {
         if let Some((bookmark, item)) = self.seen.bookmark.filter(|(it, _)| revision <= *it) {
             let what = format!(
-                "showed {} only after its bookmark at {bookmark}, which says that all before it had come",
+                "delivered {} after its bookmark at revision {bookmark}, which guarantees that \
+                 all changes up to that revision were already delivered",
                 self.change(event)
             );
             let evidence = vec![self.line(item), self.line(event.item)];
@@ -269,21 +276,23 @@ impl<'a> Sequence<'a> {
         }
         if let Some(from) = self.opening.from.filter(|&from| revision < from) {
             let what = format!(
-                "showed {}, and was asked for what comes from revision {from} on",
+                "delivered {}, although the subscription started at revision {from}",
                 self.change(event)
             );
             let line = self.opening.line;
-            let asked = format!("line {line}: this feed was opened from revision {from} on");
+            let asked = format!("line {line}: the subscription started at revision {from}");
             return self.report(Rule::OutOfOrder, what, vec![asked, self.line(event.item)]);
         }
         let Some((highest, item)) = progress.highest_revision else { return };
         if revision < highest {
-            let what =
-                format!("went back in time: {} came after revision {highest}", self.change(event));
+            let what = format!(
+                "delivered revisions out of order: {} arrived after revision {highest}",
+                self.change(event)
+            );
             self.report(Rule::OutOfOrder, what, vec![self.line(item), self.line(event.item)]);
         } else if revision == highest && self.is_next_message(item, event) {
             let what = format!(
-                "showed the changes of one transaction, revision {revision}, in two messages"
+                "split the changes of one transaction (revision {revision}) across two messages"
             );
             self.report(Rule::Split, what, vec![self.line(item), self.line(event.item)]);
         }
@@ -297,13 +306,13 @@ impl<'a> Sequence<'a> {
         let failed = self.context.written.failed.get(&(event.key, event.value));
         let refused = failed.map(|&operation| self.operation(operation));
         let why = match (failed, event.value) {
-            (Some(_), _) => "which certainly failed",
-            (None, Content::Null) => "which nobody asked for",
-            (None, _) => "which nobody wrote",
+            (Some(_), _) => "although that write definitely failed",
+            (None, Content::Null) => "which no client requested",
+            (None, _) => "which no client wrote",
         };
         let before = progress.recorded.filter(|_| failed.is_none()).map(|item| self.line(item));
         let evidence = before.into_iter().chain([self.line(event.item)]).chain(refused).collect();
-        self.report(Rule::Invented, format!("showed {}, {why}", self.change(event)), evidence);
+        self.report(Rule::Invented, format!("delivered {}, {why}", self.change(event)), evidence);
     }
 
     /// The rules on the first event of a write that is known.
@@ -316,7 +325,8 @@ impl<'a> Sequence<'a> {
         // A change that had taken effect before another one began comes first.
         if let Some((_, item, later)) = progress.latest.filter(|it| write.by_ns < it.0) {
             let what = format!(
-                "showed {} after a change that began when it was in force already",
+                "delivered changes out of order: {} took effect before another write was invoked, \
+                 but arrived after that write's event",
                 self.change(event)
             );
             let evidence = vec![
@@ -335,7 +345,8 @@ impl<'a> Sequence<'a> {
         if let Some(&(_, read, before)) = self.reads.get(&event.key).filter(|it| write.by_ns < it.0)
         {
             let what = format!(
-                "has another order than reads: {} was in force, and then a read still saw what came before it",
+                "disagrees with reads on the order of changes: {} had already taken effect, but a \
+                 later read still saw a change that precedes it in the feed",
                 self.change(event)
             );
             let evidence = vec![
@@ -361,12 +372,16 @@ impl<'a> Sequence<'a> {
         let how = if progress.operation != Some(write.operation) {
             "with another change between them"
         } else if self.is_next_message(before, event) && !is_found_by_revision {
-            "in two messages"
+            "in two separate messages"
         } else {
             return;
         };
         let evidence =
             vec![self.line(before), self.line(event.item), self.operation(write.operation)];
-        self.report(Rule::Split, format!("showed the changes of one transaction {how}"), evidence);
+        self.report(
+            Rule::Split,
+            format!("delivered the changes of one transaction {how}"),
+            evidence,
+        );
     }
 }

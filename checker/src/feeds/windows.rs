@@ -114,7 +114,8 @@ pub(super) fn event_without_write(
     Some(Broken {
         rule: Rule::Unexplained,
         message: format!(
-            "{} showed {} too often or out of order: no such write is left that fits there",
+            "{} delivered {} too many times or out of order: no remaining write matches the event \
+             at that position",
             words::feed(opening),
             words::event(context, &opening.items[item])
         ),

@@ -16,7 +16,11 @@ pub(super) fn plural(count: usize, noun: &str) -> String {
 /// `the feed of w1 on n2`.
 pub(super) fn feed(opening: &Opening) -> String {
     let node = opening.node.as_ref().map(|node| format!(" on {}", visible(node, CHARS_MAX)));
-    format!("the feed of {}{}", visible(&opening.process, CHARS_MAX), node.unwrap_or_default())
+    format!(
+        "the change feed of {}{}",
+        visible(&opening.process, CHARS_MAX),
+        node.unwrap_or_default()
+    )
 }
 
 pub(super) fn key(context: &Context<'_>, key: u32) -> String {
@@ -33,7 +37,7 @@ pub(super) fn change(
     let key = key(context, changed);
     let what = match value {
         Content::Null => format!("the delete of `{key}`"),
-        Content::UNSTATED => format!("a change of `{key}`"),
+        Content::UNSTATED => format!("a change to `{key}`"),
         _ => format!("`{key}` = {}", visible(&context.written.names.value_text(value), CHARS_MAX)),
     };
     match revision {
@@ -46,7 +50,7 @@ pub(super) fn change(
 pub(super) fn event(context: &Context<'_>, item: &Item) -> String {
     match item.what {
         What::Event { key, value, .. } => change(context, key, value, item.revision),
-        What::Bookmark => format!("the bookmark at {}", item.revision.unwrap_or_default()),
+        What::Bookmark => format!("the bookmark at revision {}", item.revision.unwrap_or_default()),
     }
 }
 
@@ -57,7 +61,7 @@ pub(super) fn item(context: &Context<'_>, item: &Item) -> String {
 
 /// The same with its line and time.
 pub(super) fn arrival(context: &Context<'_>, arrived: &Item) -> String {
-    format!("{} came at {}", item(context, arrived), with_digits(arrived.time_ns, 6))
+    format!("{} arrived at {}", item(context, arrived), with_digits(arrived.time_ns, 6))
 }
 
 /// What a client did, and when.
@@ -74,7 +78,7 @@ pub(super) fn operation(context: &Context<'_>, number: u32) -> String {
         .returned_ns()
         .map_or("never returned".to_owned(), |ns| format!("returned at {}", history.moment(ns, 6)));
     format!(
-        "line {}: {}{} {} began at {} and {ended}",
+        "line {}: {}{} {} was invoked at {} and {ended}",
         operation.invoke_line(),
         visible(f, CHARS_MAX),
         key.unwrap_or_default(),

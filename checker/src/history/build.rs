@@ -62,7 +62,7 @@ impl HistoryBuilder {
         let before = self.open.insert(line.process, place);
         assert_eq!(
             before, None,
-            "process {} begins an operation while another is open",
+            "process {} invokes an operation while another one is still pending",
             line.process
         );
         let history = &mut self.history;
@@ -91,7 +91,7 @@ impl HistoryBuilder {
     fn complete(&mut self, kind: EventType, line: &OperationLine<'_>) {
         let place = self.open.remove(&line.process);
         let place = place.unwrap_or_else(|| {
-            panic!("process {} ends an operation, and none is open", line.process)
+            panic!("process {} completes an operation, but has no pending invocation", line.process)
         });
         let observed = self.value(line.value);
         let seen = line.error.and_then(|error| error.seen).map(|seen| self.value(seen));
@@ -104,7 +104,10 @@ impl HistoryBuilder {
         match kind {
             EventType::Ok => {
                 let is_own = operation.f != Function::Write || observed == operation.argument;
-                assert!(is_own, "a write is acknowledged with another value");
+                assert!(
+                    is_own,
+                    "a write completes with a different value than it was invoked with"
+                );
                 operation.outcome = Outcome::Ok;
                 operation.returned_ns = line.time_ns;
                 operation.observed = observed;

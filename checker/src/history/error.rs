@@ -44,25 +44,27 @@ impl fmt::Display for ReadError {
 #[non_exhaustive]
 pub enum ReadErrorKind {
     /// The source could not be read.
-    #[error("the history cannot be read: {0}")]
+    #[error("cannot read the history: {0}")]
     Io(#[from] io::Error),
     /// Not the JSON of an event.
-    #[error("this is not an event of a history: {0}")]
+    #[error("invalid history event: {0}")]
     Json(String),
     /// Not the JSON of a whole operation, in a file with one operation per line.
-    #[error("this is not an operation: {0}")]
+    #[error("invalid operation record: {0}")]
     Row(String),
     /// No binary history, or a damaged one.
-    #[error("this binary history cannot be read: {0}; use the JSON lines from which it was made")]
+    #[error(
+        "cannot read the binary history: {0}; use the JSON lines file that it was created from"
+    )]
     Binary(String),
     /// A file of another kind: what it is, and what to do with it.
-    #[error("this is not a history: it is {0}")]
+    #[error("this file is not a history: it is {0}")]
     Foreign(String),
     /// Not EDN.
-    #[error("this is not EDN: {0}")]
+    #[error("invalid EDN: {0}")]
     Edn(String),
     /// EDN, or a line of a log, that is no operation of a history.
-    #[error("this is not an operation of a history: {0}")]
+    #[error("invalid operation: {0}")]
     Operation(String),
     /// What the user says of the file cannot be.
     #[error("{0}")]
@@ -74,10 +76,12 @@ pub enum ReadErrorKind {
         limit: usize,
     },
     /// Some operations have an `:index`, this one does not, or the other way round.
-    #[error("only some operations have an `:index`; give it to all of them or to none")]
+    #[error(
+        "only some operations have an `:index`; add it to all operations or remove it from all"
+    )]
     PartialIndices,
     /// Two operations of one index.
-    #[error("two operations have the `:index` {index}")]
+    #[error("two operations have the same `:index`, {index}")]
     DuplicateIndex {
         /// The index.
         index: u64,
@@ -91,7 +95,8 @@ pub enum ReadErrorKind {
     },
     /// A header of another format.
     #[error(
-        "the history has format version {found}, this program reads version {supported}; use the program that wrote it"
+        "the history has format version {found}, but this Squall reads version {supported}; use \
+         the Squall release that wrote the history"
     )]
     FormatVersion {
         /// What the header says.
@@ -101,7 +106,8 @@ pub enum ReadErrorKind {
     },
     /// Two open operations of one process.
     #[error(
-        "process {process} invokes `{f}` while its operation of line {open_line} is open; a process does one thing at a time"
+        "process {process} invokes `{f}` while its operation from line {open_line} is still \
+         pending; a process can run only one operation at a time"
     )]
     TwoOpenOperations {
         /// The process.
@@ -113,8 +119,8 @@ pub enum ReadErrorKind {
     },
     /// An invocation by a process that ended.
     #[error(
-        "process {process} invokes `{f}` although its operation ended in `info` on line {retired_line}; \
-         its client must go on under a new process number"
+        "process {process} invokes `{f}` after its previous operation ended in `info` on line \
+         {retired_line}; after `info`, a client must continue under a new process number"
     )]
     RetiredProcess {
         /// The process.
@@ -128,7 +134,7 @@ pub enum ReadErrorKind {
     #[error("{0}")]
     OfClient(String),
     /// A completion of nothing.
-    #[error("`{kind}` of process {process}, which has no open operation", kind = kind_name(*.kind))]
+    #[error("process {process} has a completion (`{kind}`) but no pending invocation", kind = kind_name(*.kind))]
     NothingOpen {
         /// The process.
         process: u64,
@@ -137,7 +143,8 @@ pub enum ReadErrorKind {
     },
     /// A completion of something else.
     #[error(
-        "process {process} completes {field} `{found}`, but its invocation on line {invoke_line} says `{expected}`"
+        "process {process} completes an operation with {field} `{found}`, but its invocation on \
+         line {invoke_line} has `{expected}`"
     )]
     OtherOperation {
         /// The process.
@@ -153,7 +160,8 @@ pub enum ReadErrorKind {
     },
     /// A read that says that it saw something, but not what.
     #[error(
-        "process {process} completes its `read` of line {invoke_line} with `ok` and without a `value`; a read that saw nothing says `null`"
+        "process {process} completes its `read` from line {invoke_line} with `ok` but no `value`; \
+         use `null` for a read that found no value"
     )]
     ReadWithoutValue {
         /// The process.
@@ -163,7 +171,8 @@ pub enum ReadErrorKind {
     },
     /// A write of one value that is acknowledged as a write of another.
     #[error(
-        "process {process} completes its `write` with value {found}, but its invocation on line {invoke_line} says {expected}"
+        "process {process} completes its `write` with value {found}, but its invocation on line \
+         {invoke_line} has value {expected}"
     )]
     OtherValue {
         /// The process.
@@ -177,8 +186,9 @@ pub enum ReadErrorKind {
     },
     /// A process whose time runs backwards.
     #[error(
-        "process {process} invokes `{f}` at {invoked_ns} ns, before its completion on line {completed_line} at {completed_ns} ns; \
-         a process does one thing at a time"
+        "process {process} invokes `{f}` at {invoked_ns} ns, before its previous operation \
+         completed (line {completed_line}, at {completed_ns} ns); a process can run only one \
+         operation at a time"
     )]
     InvokedBeforeCompleted {
         /// The process.
@@ -194,7 +204,8 @@ pub enum ReadErrorKind {
     },
     /// A completion before its invocation.
     #[error(
-        "process {process} completes at {completed_ns} ns, before its invocation on line {invoke_line} at {invoked_ns} ns"
+        "process {process} completes an operation at {completed_ns} ns, before it was invoked \
+         (line {invoke_line}, at {invoked_ns} ns)"
     )]
     CompletedBeforeInvoked {
         /// The process.
@@ -207,19 +218,22 @@ pub enum ReadErrorKind {
         invoke_line: u64,
     },
     /// A time past 146 years.
-    #[error("time {time_ns} ns is past 2^62 ns; times are nanoseconds since the start of the run")]
+    #[error(
+        "time {time_ns} ns exceeds the limit of 2^62 ns; times must be nanoseconds since the \
+         start of the run"
+    )]
     TimeTooLarge {
         /// The time.
         time_ns: u64,
     },
     /// A value that is nested too deep to be compared.
-    #[error("the value is nested deeper than {limit} levels")]
+    #[error("the value is nested more than {limit} levels deep")]
     ValueTooDeep {
         /// The bound.
         limit: usize,
     },
     /// More names than the compact form can number.
-    #[error("more than {limit} different {what}")]
+    #[error("the history exceeds the limit of {limit} {what}")]
     TooMany {
         /// What there is too much of.
         what: &'static str,

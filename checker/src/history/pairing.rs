@@ -223,7 +223,8 @@ fn invocation(
     if line.value.is_none() && NEEDS_VALUE.contains(&line.f.as_str()) {
         let f = line.f.as_str();
         return Err(ReadErrorKind::Operation(format!(
-            "`{f}` without its value: write `null` for nothing; Go's `omitempty` leaves out a 0"
+            "`{f}` has no `value` field; write `null` if there is no value (Go's `omitempty` also \
+             drops a 0)"
         )));
     }
     Ok(Operation {
@@ -348,7 +349,8 @@ fn check_value(
         }
         Function::Other(_) if line.value.is_none() && SEES_VALUE.contains(&line.f.as_str()) => {
             Err(ReadErrorKind::Operation(format!(
-                "`{}` that returned without its value: write `null` for nothing; Go's `omitempty` leaves out a 0",
+                "`{}` returned but has no `value` field; write `null` if there is no value (Go's \
+                 `omitempty` also drops a 0)",
                 line.f.as_str()
             )))
         }

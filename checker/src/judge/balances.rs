@@ -94,11 +94,13 @@ pub(super) fn finding(history: &History, timeline: &Timeline, level: Level) -> O
             Some(RuleFinding::broken(RULE, Class::Safety, message).with_evidence([
                 format!("the final read on line {} shows {balance}", read.invoke_line()),
                 format!(
-                    "the account opened with {opening}, and the acknowledged transfers leave {}",
+                    "the account started with {opening}, so its balance after the acknowledged \
+                     transfers should be {}",
                     opening.saturating_add(movements.acknowledged)
                 ),
                 format!(
-                    "no subset of its {} transfers of unknown outcome makes up the difference",
+                    "no subset of the account's {} transfers with an unknown outcome explains the \
+                     difference",
                     movements.unknown.len()
                 ),
             ]))

@@ -33,7 +33,7 @@ pub(super) fn findings(timeline: &Timeline) -> Vec<RuleFinding> {
 fn finding(exit: &NodeExit) -> RuleFinding {
     let why = cause(&exit.log_tail).map(|why| format!(", {why}")).unwrap_or_default();
     let (node, at, status) = (&exit.node, seconds(exit.time_ns), &exit.status);
-    let message = format!("node {node} ended by itself at {at}: {status}{why}");
+    let message = format!("node {node} exited unexpectedly at {at}: {status}{why}");
     RuleFinding::broken(RULE, Class::Crash, message)
         .with_evidence(log_evidence(&exit.node, &exit.log_tail))
 }
@@ -68,7 +68,7 @@ fn cause(log_tail: &[String]) -> Option<String> {
 /// The last lines of a node's log, for the evidence of a finding about it.
 pub(super) fn log_evidence(node: &str, log_tail: &[String]) -> Vec<String> {
     if log_tail.is_empty() {
-        return vec![format!("node {node} left no log")];
+        return vec![format!("node {node} wrote no log output")];
     }
     let skipped = log_tail.len().saturating_sub(LOG_TAIL_LINES_MAX);
     log_tail.iter().skip(skipped).map(|line| format!("{node}: {line}")).collect()

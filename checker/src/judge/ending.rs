@@ -35,7 +35,7 @@ pub(super) fn finding(timeline: &Timeline, confirmed: Confirmed) -> Option<RuleF
         return Some(RuleFinding::new(
             RULE,
             Verdict::Unknown,
-            "the recording is incomplete: the harness was killed",
+            "the history is incomplete: the harness was killed",
         ));
     };
     match end.reason {
@@ -60,13 +60,17 @@ fn not_confirmed(seen: Option<&SeenOnline>, confirmed: Confirmed) -> RuleFinding
     };
     let (so, evidence) = if confirmed == Confirmed::NoTraces {
         (
-            "without the nodes' traces cannot find",
-            "judge the run folder, which has the nodes' traces",
+            "cannot confirm without the node traces",
+            "run `squall check` on the run directory, which contains the node traces",
         )
     } else {
-        ("does not find", "one of the two is wrong: please report this history")
+        (
+            "does not confirm",
+            "one of the two checkers has a bug: please report it and attach this history",
+        )
     };
-    let message = format!("the online check saw a violation of {what} that this check {so}");
+    let message =
+        format!("the online checker reported a violation ({what}) that the offline checker {so}");
     RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence([evidence.to_owned()])
 }
 
@@ -77,14 +81,15 @@ pub(super) fn stopped_online(timeline: &Timeline) -> Option<String> {
     let after_ms = seen.time_ns.saturating_sub(seen.completed_ns).div_ceil(1_000_000);
     let after = match &seen.rule {
         Some(rule) => format!(
-            "of {}, {after_ms} ms after the last event that shows it,",
+            "(rule: {}) {after_ms} ms after the violation's last event",
             visible(rule, KEY_CHARS_MAX)
         ),
-        None => format!("{after_ms} ms after its last operation had returned"),
+        None => format!("{after_ms} ms after the violation's last operation returned"),
     };
     stopped.then(|| {
         format!(
-            "stopped at the first violation seen online, {after} at {}",
+            "the run stopped at the first violation, which the online checker detected {after} at \
+             {}",
             seconds(seen.completed_ns)
         )
     })

@@ -53,7 +53,10 @@ fn judge_reading(
     replace_vacuity(history, &mut judgement);
     judgement.notes.extend(check.failure_with_effect.map(|index| {
         let line = history.operations[index].invoke_line();
-        format!("the model lets failed operations change the state, such as that on line {line}")
+        format!(
+            "the model allows failed operations to change the state, for example the operation on \
+             line {line}"
+        )
     }));
     if judgement.verdict == Verdict::Valid {
         judgement.notes.extend(errors_of_unknown_outcome(history));
@@ -77,7 +80,8 @@ fn errors_of_unknown_outcome(history: &History) -> Option<String> {
     let errors: Vec<String> = errors.iter().take(ERRORS_MAX).map(quoted).collect();
     (!errors.is_empty()).then(|| {
         format!(
-            "errors such as {} were read as unknown outcomes, which need not fit the model; name those that are definite answers with `--fields fail=ERROR`",
+            "errors such as {} were treated as unknown outcomes, which the model does not have to \
+             explain; mark errors that are definite failures with `--fields fail=ERROR`",
             errors.join(", ")
         )
     })
@@ -90,7 +94,7 @@ fn replace_vacuity(history: &History, judgement: &mut Judgement) {
     judgement.findings.retain(|finding| !usual.contains(finding));
     judgement.notes.retain(|note| Some(note) != unobserved.as_ref());
     if history.operations.iter().all(|operation| operation.outcome != Outcome::Ok) {
-        let remedy = "the history needs operations that end with `ok`";
+        let remedy = "the history needs operations that complete with `ok`";
         let finding = vacuous(vacuity::RULE, "no operation in this history succeeded", remedy);
         let index = judgement.findings.partition_point(|it| it.verdict >= Verdict::Vacuous);
         judgement.findings.insert(index, finding);

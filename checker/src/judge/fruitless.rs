@@ -38,7 +38,8 @@ pub(super) fn faults(history: &History) -> Vec<String> {
         }
         let name = visible(fault.name, NAME_CHARS_MAX);
         let note = format!(
-            "no operation succeeded during `{name}` (line {}), so nothing is proved of the store under it",
+            "no operation succeeded during the fault `{name}` (line {}), so the history does not \
+             show how the store behaves under that fault",
             fault.line
         );
         notes.push((fault.name, note));

@@ -17,7 +17,7 @@ pub(super) fn findings(timeline: &Timeline) -> Vec<RuleFinding> {
         .map(|injection| {
             let when = injection.healed_ns.map(seconds).unwrap_or_default();
             let message = format!(
-                "{} was healed at {when}, but Squall's probe still sees its effect",
+                "{} was healed at {when}, but Squall's probe shows that it is still in effect",
                 injection.name()
             );
             let probe = injection.probe.iter().map(|probe| format!("probe: {probe}"));

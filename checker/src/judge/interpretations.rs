@@ -96,7 +96,7 @@ fn judge_readings(
     let Some((doubted, _)) = others.first() else { return judgement };
     let mut ways = vec![(format!("`{}`", doubted.otherwise), &judgement)];
     ways.extend(others.iter().map(|(doubted, other)| (format!("`{}`", doubted.option), other)));
-    let what = "a field of an unknown name may say that operations failed";
+    let what = "an unrecognized field may mark operations as failed";
     undecided(what, &ways, judgement.clone())
 }
 
@@ -116,7 +116,7 @@ pub(super) fn in_all_readings(
         };
         let one = (differs(flags[0], flags[place]), main);
         let two = (differs(flags[place], flags[0]), other);
-        undecided("this file has two possible readings", &[one, two], main.clone())
+        undecided("this history can be interpreted in two ways", &[one, two], main.clone())
     };
     if breaks_ties {
         // The lines ask for more than the times: what is valid by them is valid, and what is invalid
@@ -158,13 +158,16 @@ fn undecided(what: &str, ways: &[(String, &Judgement)], judgement: Judgement) ->
             decisive.map(|finding| {
                 let evidence =
                     finding.evidence.first().map_or_else(String::new, |first| format!(": {first}"));
-                format!("with {flag} {}{evidence}", finding.message)
+                format!("with {flag}: {}{evidence}", finding.message)
             })
         },
     );
-    let finding =
-        RuleFinding::new(RULE, Verdict::Unknown, format!("{what}: {}", verdicts.join(", ")))
-            .with_evidence(reasons);
+    let finding = RuleFinding::new(
+        RULE,
+        Verdict::Unknown,
+        format!("{what}; the verdict is {}", verdicts.join(", ")),
+    )
+    .with_evidence(reasons);
     Judgement { verdict: Verdict::Unknown, findings: vec![finding], witness: None, ..judgement }
 }
 
@@ -195,7 +198,8 @@ fn judge_one(
         Some((Elements::Returned, returned)) => {
             let mut judgement = judged(&returned);
             judgement.notes.push(
-                "the elements are what the additions returned, as that is what came out or was read"
+                "the values that adds returned were treated as the elements, because dequeues or \
+                 reads returned those values"
                     .to_owned(),
             );
             judgement
@@ -205,10 +209,11 @@ fn judge_one(
             if asked.verdict == returned.verdict {
                 return asked;
             }
-            let what = "additions returned something, which may be the element or not; record the element alone";
+            let what = "adds returned values that may or may not be the added elements (record only the \
+                 element to avoid this)";
             let ways = [
-                ("the elements that were asked for".to_owned(), &asked),
-                ("the elements that were returned".to_owned(), &returned),
+                ("the arguments as elements".to_owned(), &asked),
+                ("the return values as elements".to_owned(), &returned),
             ];
             undecided(what, &ways, asked.clone())
         }
@@ -249,7 +254,8 @@ fn judge_elements(
     }
     if is_guessed && history.operations.iter().all(|operation| operation.f == Function::Read) {
         let message = format!(
-            "this history has only reads, so its model is unknown; set it with `--model`, {}",
+            "this history has only reads, so its model cannot be inferred; set it with `--model`, \
+             {}",
             flag_of_reads(history)
         );
         return Judgement {
@@ -288,7 +294,7 @@ fn compared(
     let flag = |model: ModelChoice| format!("`--model {}`", model.name());
     let mut ways = vec![(flag(judgement.examination.model), &judgement)];
     ways.extend(differ.iter().map(|(model, other)| (flag(*model), other)));
-    undecided("the model of these objects is unknown", &ways, judgement.clone())
+    undecided("the model cannot be inferred from the operations", &ways, judgement.clone())
 }
 
 /// What objects may promise that were only guessed to promise this: the closed list in
@@ -352,7 +358,11 @@ fn judge_with_count(
         ("`--init 0`".to_owned(), &judgement),
         (format!("`{}`", initial_flag(&first.to_string())), &with),
     ];
-    undecided("a counter was read before any addition to it began", &ways, judgement.clone())
+    undecided(
+        "a counter was read as nonzero before any add to it was invoked",
+        &ways,
+        judgement.clone(),
+    )
 }
 
 /// What the first reads before any addition saw, if that is one number and not 0.
@@ -398,18 +408,19 @@ fn judge_with_initial(
         Verdict::Invalid if flag.is_empty() || first.follows_read_of_null(history) => judgement,
         Verdict::Invalid => {
             let note = format!(
-                "judged with `{flag}`, as this value was read before any write of it began; the history is also invalid without the flag"
+                "checked with `{flag}`, because that value was read before any write of it was \
+                 invoked; the history is also invalid without the flag"
             );
             Judgement { notes: with.notes.into_iter().chain([note]).collect(), ..with }
         }
         _ if flag.is_empty() => {
-            let what =
-                "values were read before any write of them began; record the earlier writes too";
-            let as_read = ("registers that start with the values that were read".to_owned(), &with);
+            let what = "some values were read before any write of them was invoked (record the earlier \
+                 writes too)";
+            let as_read = ("those values as the registers' initial values".to_owned(), &with);
             undecided(what, &[as_null, as_read], judgement.clone())
         }
         _ => undecided(
-            "a value was read before any write of it began",
+            "a value was read before any write of it was invoked",
             &[as_null, (format!("`{flag}`"), &with)],
             judgement.clone(),
         ),
@@ -425,9 +436,9 @@ fn flag_of_reads(history: &History) -> &'static str {
         .find(|&seen| seen != ValueId::NULL);
     let seen = seen.map(|seen| history.value(seen)).unwrap_or_default();
     match seen.as_bytes().first() {
-        Some(b'{') if seen.starts_with("{\"set\":") => "for a set `--model set`",
-        Some(b'{') => "for the accounts of a bank `--model bank`",
-        Some(b'[') => "for a set `--model set`",
-        _ => "for a register `--model register`",
+        Some(b'{') if seen.starts_with("{\"set\":") => "such as `--model set` for a set",
+        Some(b'{') => "such as `--model bank` for bank accounts",
+        Some(b'[') => "such as `--model set` for a set",
+        _ => "such as `--model register` for a register",
     }
 }

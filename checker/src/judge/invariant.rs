@@ -50,7 +50,7 @@ pub(super) fn findings(
 
 fn unseen(history: &History, examination: &Examination, rule: &Rule) -> RuleFinding {
     let message =
-        format!("{}, so nothing is proved{}", rule.unseen, unpolled(history, examination));
+        format!("{}, so there was nothing to check{}", rule.unseen, unpolled(history, examination));
     vacuous(examination.model.name(), &message, RECORD_READS)
 }
 
@@ -69,8 +69,9 @@ fn kept(history: &History, examination: &Examination, rule: &Rule) -> Option<Rul
         1 => format!("the {}", examination.model.noun()),
         _ => format!("each of {}", examination.counted()),
     };
-    let unseen = (n_unseen > 0)
-        .then(|| format!("{n_unseen} of them were never observed, so they prove nothing"));
+    let unseen = (n_unseen > 0).then(|| {
+        format!("{n_unseen} of these objects were never observed, so they were not tested")
+    });
     let message = format!("{subject} {}{}", rule.kept, unpolled(history, examination));
     let evidence = unseen.into_iter().chain(repeated(history, examination, rule));
     Some(RuleFinding::new(name, Verdict::Valid, message).with_evidence(evidence))
@@ -92,9 +93,13 @@ fn repeated(history: &History, examination: &Examination, rule: &Rule) -> Option
     let name = examination.model.name();
     match repeated.sum::<usize>() {
         0 => None,
-        1 => Some(format!("1 element came out more often than it went in, which `{name}` allows")),
+        1 => Some(format!(
+            "1 element was dequeued more often than it was enqueued, which the model `{name}` \
+             allows"
+        )),
         many => Some(format!(
-            "{many} elements came out more often than they went in, which `{name}` allows"
+            "{many} elements were dequeued more often than they were enqueued, which the model \
+             `{name}` allows"
         )),
     }
 }

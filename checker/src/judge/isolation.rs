@@ -21,7 +21,7 @@ use crate::verdict::Verdict;
 pub(super) const RULE: &str = "isolation";
 
 /// Why a level is undecided if the judge does not say more.
-pub(super) const NO_ORDER: &str = "too many writes have no known order";
+pub(super) const NO_ORDER: &str = "the order of too many writes is unknown";
 
 /// What these levels say, with the faults that were in force.
 pub(super) fn of_levels(judging: &Judging<'_>, levels: Levels, timeline: &Timeline) -> Judged {
@@ -121,7 +121,8 @@ pub(super) fn softened(findings: Vec<RuleFinding>) -> Vec<RuleFinding> {
         if finding.verdict != Verdict::Invalid {
             return finding;
         }
-        let message = "the isolation levels could not be judged, since it is not clear which write a read saw; write each value once";
+        let message = "the isolation levels could not be checked, because it is ambiguous which write a \
+             read observed; make every written value unique";
         RuleFinding::new(RULE, Verdict::Unknown, message)
             .with_evidence([finding.message])
             .with_evidence(finding.evidence)
@@ -156,13 +157,14 @@ fn findings(levels: &Levels, timeline: &Timeline) -> Vec<RuleFinding> {
         Some(before) if found.verdict == Verdict::Valid => may_be_before(before),
         Some(before) if found.verdict == Verdict::Unknown => {
             let judged = format!(
-                "judged as if {} had been in `{}` before, since nobody had written it yet; invalid with `--init nil`",
+                "checked with {} as an initial value of `{}`, because it was read before any \
+                 transaction wrote it; the history is invalid with `--init nil`",
                 before.value, before.key
             );
             found.with_evidence([judged])
         }
         _ if levels.n_reads == 0 && found.verdict != Verdict::Invalid => {
-            let message = "no transaction that succeeded has read anything, so nothing is proved";
+            let message = "no committed transaction read anything, so isolation was not tested";
             vacuous(RULE, message, RECORD_READS)
         }
         _ => found,
@@ -186,7 +188,7 @@ fn in_force(levels: &Levels, timeline: &Timeline) -> Option<String> {
     };
     let names: Vec<String> =
         timeline.injections.iter().filter(is_in_force).map(Injection::name).collect();
-    (!names.is_empty()).then(|| format!("meanwhile in force: {}", names.join(", ")))
+    (!names.is_empty()).then(|| format!("faults active at the time: {}", names.join(", ")))
 }
 
 /// `snapshot isolation (si)`.
@@ -198,12 +200,13 @@ fn of_promise(levels: &Levels, level: Level) -> RuleFinding {
     match levels.holds(level) {
         Some(true) if level.order == Order::RealTime && !levels.has_real_time => {
             let message = format!(
-                "{} could not be decided: some lines lack the begin or the end of a transaction, so the order in real time is unknown",
+                "{} could not be decided: some transactions lack an invocation or a completion, \
+                 so their real-time order is unknown",
                 named(level)
             );
             let free = Level { order: Order::Free, ..level };
             RuleFinding::new(RULE, Verdict::Unknown, message)
-                .with_evidence([format!("what holds: {}", named(free))])
+                .with_evidence([format!("levels that hold: {}", named(free))])
         }
         Some(true) => {
             let stronger: Vec<String> = levels
@@ -213,7 +216,8 @@ fn of_promise(levels: &Levels, level: Level) -> RuleFinding {
                 .map(|strongest| named(*strongest))
                 .collect();
             let is_strongest = levels.strongest.contains(&level);
-            let what = if is_strongest { "also holds" } else { "the strongest levels that hold" };
+            let what =
+                if is_strongest { "other levels that hold" } else { "strongest levels that hold" };
             let more = (!stronger.is_empty()).then(|| format!("{what}: {}", stronger.join(", ")));
             RuleFinding::new(RULE, Verdict::Valid, format!("{} holds", named(level)))
                 .with_evidence(more)
@@ -232,7 +236,8 @@ fn of_nobody(levels: &Levels) -> RuleFinding {
         let message = match levels.has_real_time {
             true => "the store is strictly serializable",
             false => {
-                "the store is serializable; whether strictly so is unknown without the begins and ends"
+                "the store is serializable; strict serializability cannot be checked without \
+                 invocation and completion times"
             }
         };
         return RuleFinding::new(RULE, Verdict::Valid, message);
@@ -248,12 +253,13 @@ fn of_nobody(levels: &Levels) -> RuleFinding {
         return RuleFinding::new(
             RULE,
             Verdict::Unknown,
-            format!("no level could be decided: {why}"),
+            format!("no isolation level could be decided: {why}"),
         );
     }
-    let message = "the isolation level that the store promises is unknown: name it with `--level`";
+    let message =
+        "the isolation level that the store guarantees is unknown: specify it with `--level`";
     let broken = levels.violations.iter().flat_map(|violation| {
-        let first = format!("{} is broken: {}", named(violation.level), violation.anomaly);
+        let first = format!("{} is violated: {}", named(violation.level), violation.anomaly);
         [first].into_iter().chain(proof(violation).into_iter().map(|line| format!("  {line}")))
     });
     RuleFinding::new(RULE, Verdict::Unknown, message)
@@ -263,11 +269,11 @@ fn of_nobody(levels: &Levels) -> RuleFinding {
 
 fn broken(levels: &Levels, level: Level) -> RuleFinding {
     let Some(violation) = levels.violation_of(level) else {
-        return RuleFinding::broken(RULE, Class::Safety, format!("{} is broken", named(level)));
+        return RuleFinding::broken(RULE, Class::Safety, format!("{} is violated", named(level)));
     };
-    let mut message = format!("{} is broken: {}", named(level), violation.anomaly);
+    let mut message = format!("{} is violated: {}", named(level), violation.anomaly);
     if violation.level != level {
-        message += &format!(", which not even {} allows", named(violation.level));
+        message += &format!(", which even {} forbids", named(violation.level));
     }
     RuleFinding::broken(RULE, Class::Safety, message)
         .with_evidence(proof(violation))
@@ -277,25 +283,25 @@ fn broken(levels: &Levels, level: Level) -> RuleFinding {
 /// The transactions, why no order of them is right, and how often it happened.
 fn proof(violation: &Violation) -> Vec<String> {
     let others = (violation.others > 0)
-        .then(|| format!("the same happened in {} more places", violation.others));
+        .then(|| format!("the same anomaly occurs in {} more places", violation.others));
     violation.lines().into_iter().chain(violation.because.iter().cloned()).chain(others).collect()
 }
 
 fn holding(levels: &Levels) -> Option<String> {
     let strongest: Vec<String> = levels.strongest.iter().map(|level| named(*level)).collect();
-    let what =
-        if strongest.is_empty() { "no level at all".to_owned() } else { strongest.join(", ") };
-    Some(format!("what holds: {what}"))
+    let what = if strongest.is_empty() { "none".to_owned() } else { strongest.join(", ") };
+    Some(format!("levels that hold: {what}"))
 }
 
 fn open(levels: &Levels) -> Option<String> {
     let undecided: Vec<String> = levels.undecided.iter().map(|level| named(*level)).collect();
     let undecided = (!undecided.is_empty()).then(|| undecided.join(", "))?;
     if !levels.open_because.is_empty() || levels.open_keys.is_empty() {
-        return Some(format!("undecided: {undecided}"));
+        return Some(format!("undecided levels: {undecided}"));
     }
     Some(format!(
-        "undecided: {undecided}; the writes to {} have no known order, which reads before them would show",
+        "undecided levels: {undecided}; the order of the writes to {} is unknown, but reading \
+         each key before writing it would reveal the order",
         levels.open_keys.join(", ")
     ))
 }
@@ -304,16 +310,19 @@ fn may_be_before(before: &Before) -> RuleFinding {
     let (key, value) = (&before.key, &before.value);
     let message = if before.counts {
         format!(
-            "the counter `{key}` may have begun with {value}: invalid with `--init nil`, valid with `{}`",
+            "the counter `{key}` may have started at {value}: the history is invalid with `--init \
+             nil` and valid with `{}`",
             initial_flag(value)
         )
     } else if before.in_list {
         format!(
-            "{value} was read in the list `{key}` and never appended: valid if it was there before, invalid with `--init nil`"
+            "{value} was read from the list `{key}` but never appended: the history is valid if \
+             the list initially contained it, and invalid with `--init nil`"
         )
     } else {
         format!(
-            "{value} was read in `{key}` and never written: invalid with `--init nil`, valid with `{}`",
+            "{value} was read from `{key}` but never written: the history is invalid with `--init \
+             nil` and valid with `{}`",
             initial_flag(value)
         )
     };

@@ -52,7 +52,8 @@ pub(super) fn judged(
     {
         let field = history.unportable_field().unwrap_or_default();
         let message = format!(
-            "{} cannot be checked with `{field}`, and the history is not linearizable",
+            "the history is not linearizable, and {} cannot be checked for operations with the \
+             field `{field}`",
             isolation::named(level)
         );
         let evidence = findings.into_iter().next().into_iter().flat_map(|finding| finding.evidence);
@@ -137,9 +138,9 @@ pub(super) fn with_unchecked_fields(
     let Some((name, reason)) = field.or(of_feed) else { return judgement };
     let decisive = judgement.decisive().map(|it| format!(": {}", it.message)).unwrap_or_default();
     let evidence = [
-        "to check it, write a model of your own and name it with `--model-program`".to_owned(),
+        "to check this field, write your own model and pass it with `--model-program`".to_owned(),
         format!(
-            "{} with `{}`{decisive}",
+            "the verdict is {} with `{}`{decisive}",
             judgement.verdict,
             given.option_with([format!("ignore={name}")])
         ),

@@ -57,7 +57,7 @@ impl Examination {
     /// The line about further objects with a violation.
     pub(super) fn not_valid(&self, others: usize) -> String {
         let verb = if others == 1 { "is" } else { "are" };
-        format!("{others} more of {} {verb} not valid", self.counted())
+        format!("{others} more of the {} {verb} also invalid", self.counted())
     }
 
     /// Judges the objects of a history.
@@ -190,7 +190,7 @@ pub(super) fn undecided(
 ) -> Option<RuleFinding> {
     let message = |object: &ObjectResult| {
         let reason = object.reason(history).unwrap_or_else(|| "no reason given".to_owned());
-        format!("{} could not be judged: {reason}", examination.name(history, object))
+        format!("{} could not be checked: {reason}", examination.name(history, object))
     };
     let mut undecided = examination.of_verdict(Verdict::Unknown);
     let first = message(undecided.next()?);
@@ -198,8 +198,9 @@ pub(super) fn undecided(
         undecided.by_ref().take(UNDECIDED_SHOWN_MAX - 1).map(message).collect();
     let others = undecided.count();
     evidence.extend(
-        (others > 0)
-            .then(|| format!("{others} more of {} could not be judged", examination.counted())),
+        (others > 0).then(|| {
+            format!("{others} more of the {} could not be checked", examination.counted())
+        }),
     );
     Some(RuleFinding::new(rule, Verdict::Unknown, first).with_evidence(evidence))
 }
@@ -212,10 +213,10 @@ fn holds(examination: &Examination, promise: &str) -> Option<RuleFinding> {
         _ if !all_valid => return None,
         [_] if examination.is_external() => format!("the history is {promise}"),
         [only] if examination.model.is_register() => {
-            format!("the only key is linearizable (decided by {})", only.algorithm())
+            format!("the only key is linearizable (algorithm: {})", only.algorithm())
         }
         [only] => format!(
-            "the {} is {promise} (decided by {})",
+            "the {} is {promise} (algorithm: {})",
             examination.model.noun(),
             only.algorithm()
         ),

@@ -33,7 +33,7 @@ pub(super) fn findings(history: &History, timeline: &Timeline) -> Vec<RuleFindin
     let deciding: Vec<&TwoLeaders> = leaders.iter().filter(|two| two.decides).collect();
     let leaders = deciding.first().map(|first| {
         let evidence = deciding.iter().take(EVIDENCE_MAX).map(|two| two.describe());
-        let message = format!("{}, as their logs say", first.describe());
+        let message = format!("{}, according to their logs", first.describe());
         RuleFinding::broken(RULE_OF_LEADERS, Class::Safety, message).with_evidence(evidence)
     });
     never.into_iter().chain(leaders).collect()
@@ -46,10 +46,13 @@ pub(super) fn notes(history: &History) -> Option<String> {
     let first = beside.next()?;
     let others = match beside.count() {
         0 => String::new(),
-        1 => ", and so did nodes in 1 other term".into(),
-        others => format!(", and so did nodes in {others} other terms"),
+        1 => " (and the same happened in 1 other term)".into(),
+        others => format!(" (and the same happened in {others} other terms)"),
     };
-    Some(format!("{}, as their logs say{others}; this does not decide", first.describe()))
+    Some(format!(
+        "{}, according to their logs{others}; this does not affect the verdict",
+        first.describe()
+    ))
 }
 
 /// What no node may log, and a node did.
@@ -74,7 +77,7 @@ fn never(history: &History, timeline: &Timeline) -> Option<RuleFinding> {
     }
     let (node, at_ns, line) = said.first()?;
     let line = visible(line.trim(), LINE_CHARS_MAX);
-    let message = format!("node {node} logged at {}: {line}", seconds(*at_ns));
+    let message = format!("node {node} logged a forbidden message at {}: {line}", seconds(*at_ns));
     let evidence = said.iter().take(EVIDENCE_MAX).map(|(node, at_ns, line)| {
         format!("{node} at {}: {}", seconds(*at_ns), visible(line.trim(), EVIDENCE_CHARS_MAX))
     });
@@ -103,9 +106,9 @@ impl TwoLeaders {
     fn describe(&self) -> String {
         let [(one, one_ns), (other, other_ns)] = &self.nodes;
         let group = self.group.as_ref();
-        let group = group.map(|group| format!(" group {}", visible(group, GROUP_CHARS_MAX)));
+        let group = group.map(|group| format!(" of group {}", visible(group, GROUP_CHARS_MAX)));
         format!(
-            "two nodes led{} in term {}: {one} at {} and {other} at {}",
+            "two nodes were leader{} in term {}: {one} at {} and {other} at {}",
             group.unwrap_or_default(),
             self.term,
             seconds(*one_ns),

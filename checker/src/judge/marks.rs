@@ -13,7 +13,8 @@ pub(super) fn finding(header: &Header, history: &History) -> Option<RuleFinding>
     let mut unreadable = history.marks.iter().filter(|mark| mark.is_unreadable(&header.requested));
     let first = unreadable.next()?;
     let message = format!(
-        "line {}, `{}` of the {}, cannot be read, so its information is lost",
+        "cannot parse line {} (event `{}` from the {}), so the checker may be missing information \
+         about the run",
         first.line, first.event.f, first.event.process
     );
     let others = unreadable.count();

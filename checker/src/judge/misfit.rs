@@ -136,19 +136,20 @@ pub(super) fn unless_misfit(
         return rest;
     }
     let message = format!(
-        "the history does not fit a {}: no read returns anything like a value that was written, and line {} returns {}",
+        "the history does not look like operations on a {}: no read returns anything resembling a \
+         written value; for example, line {} returns {}",
         model.noun(),
         first.complete_line().unwrap_or_default(),
         visible(&history.shown_value(first.observed().unwrap_or(ValueId::NULL)), SHOWN_CHARS_MAX),
     );
     let as_set = lists_written_values(history, &misfits).then(|| {
         format!(
-            "if writes insert and reads list, type `{}`",
+            "if writes insert elements and reads list them, type `{}`",
             all.fields.option_with(["add=write".to_owned()])
         )
     });
     let named = format!(
-        "if it is a {} after all, `--model {}` shows the violation",
+        "if the object really is a {}, pass `--model {}` to see the violation",
         model.noun(),
         model.name()
     );

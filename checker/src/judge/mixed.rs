@@ -28,7 +28,8 @@ pub(super) fn judged(
     let header = history.header.as_ref().filter(|header| header.extra.contains_key(PARTS))?;
     let Some(parts) = parts(header).filter(|parts| cover(parts, history)) else {
         let message = format!(
-            "the header's `{PARTS}` and `{SEATS}` do not name one workload for each client, so its model is unknown"
+            "the header fields `{PARTS}` and `{SEATS}` do not assign exactly one workload to each \
+             client, so the model is unknown"
         );
         return Some(Judged {
             examination: Examination::of_transactions(judging),
@@ -78,7 +79,8 @@ fn merged(all: &mut [(Part, Judged)]) -> Vec<RuleFinding> {
             }
             if *unpromised {
                 let verdict = Verdict::Valid;
-                finding.message = format!("{message}; nothing is promised of it");
+                finding.message =
+                    format!("{message}; the store makes no guarantee for this workload");
                 findings.push(RuleFinding { verdict, class: None, ..finding.clone() });
                 finding.verdict = verdict;
                 continue;
@@ -90,8 +92,12 @@ fn merged(all: &mut [(Part, Judged)]) -> Vec<RuleFinding> {
         let mut names: Vec<&str> = holds.iter().map(|(name, _)| name.as_str()).collect();
         names.dedup();
         let message = match &names[..] {
-            [only] => format!("{only} keeps its promise"),
-            names => format!("{} workloads keep their promises: {}", names.len(), names.join(", ")),
+            [only] => format!("the workload {only} satisfies its consistency model"),
+            names => format!(
+                "{} workloads satisfy their consistency models: {}",
+                names.len(),
+                names.join(", ")
+            ),
         };
         let evidence = holds.into_iter().map(|(_, message)| message);
         findings.push(RuleFinding::new(RULE, Verdict::Valid, message).with_evidence(evidence));
@@ -103,7 +109,10 @@ fn merged(all: &mut [(Part, Judged)]) -> Vec<RuleFinding> {
 pub(super) fn notes(history: &History) -> impl Iterator<Item = String> {
     left_out(history).into_iter().map(|left| {
         let reason = visible(&left.reason, REASON_CHARS_MAX);
-        format!("the workload {} was left out, as its trial failed: {reason}", left.workload)
+        format!(
+            "the workload {} was skipped because its smoke test failed: {reason}",
+            left.workload
+        )
     })
 }
 

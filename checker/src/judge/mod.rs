@@ -336,28 +336,28 @@ fn notes(history: &History, timeline: &Timeline, traces: Traces<'_>) -> Vec<Stri
     if let Some(cut) = history.cut_line {
         let nothing_before =
             history.header.is_none() && history.operations.is_empty() && history.marks.is_empty();
-        let which = if nothing_before { "the only one" } else { "the last" };
+        let which = if nothing_before { "the only line" } else { "the last line" };
         notes.push(format!(
-            "line {}, {which}, is cut after {} bytes and was ignored",
+            "line {} ({which}) is truncated after {} bytes and was ignored",
             cut.line, cut.bytes
         ));
     }
     let strangers = history.marks.iter().filter(|mark| mark.is_operation_of_stranger()).count();
     if strangers > 0 {
-        let lines = if strangers == 1 { "line says" } else { "lines say" };
+        let lines = if strangers == 1 { "line that reports" } else { "lines that report" };
         notes.push(format!(
-            "{strangers} {lines} `ok` or `fail` for a named process that has invoked nothing; ignored"
+            "ignored {strangers} {lines} `ok` or `fail` for a named process without an invocation"
         ));
     }
     notes.extend(vacuity::unobserved(history));
     if traces::expected(history).is_some() {
         match traces {
-            Traces::Missing => {
-                notes.push("judged without the trace rules: the nodes' traces are missing".into())
-            }
+            Traces::Missing => notes.push(
+                "the trace rules were not checked, because the node traces are missing".into(),
+            ),
             Traces::AtHand(_) if timeline.end.is_none() => {
-                let note = "the recording has no end, so nodes may have written while their traces were read; \
-                            rules about missing events were not applied";
+                let note = "the history has no end marker, so nodes may still have been writing their \
+                     traces; rules about missing events were not checked";
                 notes.push(note.into());
             }
             Traces::AtHand(at_hand) => {

@@ -30,7 +30,8 @@ pub(super) fn by_level(
     if !matches!(model, ModelChoice::Register | ModelChoice::CasRegister | ModelChoice::Kv) {
         let noun = model.noun();
         let message = format!(
-            "an isolation level is judged of transactions, registers and lists, and this is a {noun}: leave out `--level`, so that it is judged as a {noun}"
+            "isolation levels apply only to transactions, registers and lists, but this history \
+             is of a {noun}: remove `--level` to check it as a {noun}"
         );
         return given.level.is_some().then(|| unknown(judging, message));
     }
@@ -56,7 +57,7 @@ pub(super) fn by_level(
     let is_implied = has_times || level.order != Order::RealTime;
     let judged = is_implied.then(|| by_linearizability(history, judging, level)).flatten();
     Some(judged.unwrap_or_else(|| {
-        unknown(judging, format!("{} could not be judged: {why}", named(level)))
+        unknown(judging, format!("{} could not be checked: {why}", named(level)))
     }))
 }
 
@@ -103,10 +104,13 @@ fn judged(
 fn silent(n_silent: usize) -> Option<String> {
     let which = match n_silent {
         0 => return None,
-        1 => "1 compare-and-set that failed says".to_owned(),
-        many => format!("{many} compare-and-sets that failed say"),
+        1 => "1 failed compare-and-set was".to_owned(),
+        many => format!("{many} failed compare-and-sets were"),
     };
-    Some(format!("{which} nothing of this level, without the value that was there"))
+    Some(format!(
+        "{which} not checked at this isolation level, because the value found in the key was not \
+         recorded"
+    ))
 }
 
 /// Nobody can tell, and this is why.

@@ -65,7 +65,9 @@ pub(super) fn beat_ns(injection: &Injection) -> Option<u64> {
 
 fn without_election(injection: &Injection, leader: &str) -> RuleFinding {
     let name = injection.name();
-    let message = format!("{name} removed the leader {leader}, and no node was elected after that");
+    let message = format!(
+        "{name} made the leader {leader} unavailable, and no new leader was elected afterwards"
+    );
     vacuous(RULE, &message, "give the election more time with a longer `--fault-for`")
 }
 
@@ -92,5 +94,5 @@ pub(super) fn no_success_after_a_retry(header: &Header, timeline: &Timeline) -> 
     let retries = header.extra.get("retries").and_then(Value::as_bool).unwrap_or(false);
     let retried_ok = timeline.counters.get("clients")?.get("retried_ok")?;
     let is_missing = retries && *retried_ok == 0 && timeline.injected().next().is_some();
-    is_missing.then(|| "no operation succeeded after a retry, although the clients retry".into())
+    is_missing.then(|| "retries are enabled, but no retried operation succeeded".into())
 }

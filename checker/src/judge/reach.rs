@@ -21,8 +21,9 @@ pub(super) fn outside_the_fault_model(history: &History) -> Option<String> {
     let listed = header.extra.get(OUTSIDE_THE_FAULT_MODEL)?.as_array()?;
     let kinds: Vec<String> =
         listed.iter().filter_map(|kind| Some(visible(kind.as_str()?, NAME_CHARS_MAX))).collect();
-    (!kinds.is_empty())
-        .then(|| format!("the system does not claim to survive these faults: {}", kinds.join(", ")))
+    (!kinds.is_empty()).then(|| {
+        format!("the system does not claim to tolerate these faults: {}", kinds.join(", "))
+    })
 }
 
 /// A sentence for each reason by which the machine refused faults that were asked for: the verdict
@@ -38,8 +39,9 @@ pub(super) fn left_out(history: &History) -> Vec<String> {
         let why = visible(why.as_str().unwrap_or("no reason given"), REASON_CHARS_MAX);
         by_reason.entry(why).or_default().push(visible(kind, NAME_CHARS_MAX));
     }
-    let sentence =
-        |(why, kinds): (String, Vec<String>)| format!("not tested: {}: {why}", kinds.join(", "));
+    let sentence = |(why, kinds): (String, Vec<String>)| {
+        format!("faults not tested: {}: {why}", kinds.join(", "))
+    };
     by_reason.into_iter().map(sentence).collect()
 }
 
@@ -70,7 +72,8 @@ pub(super) fn unmoved_deadline(history: &History) -> Option<String> {
     let [node, call] = ["node", "call"]
         .map(|field| visible(line.value[field].as_str().unwrap_or_default(), NAME_CHARS_MAX));
     Some(format!(
-        "clock faults do not move the wall-clock deadlines of {call}, which {node} uses, so a stall may be Squall's doing and not the store's"
+        "clock faults do not shift the wall-clock deadlines of {call}, which {node} uses, so a \
+         stall may be caused by Squall rather than by the store"
     ))
 }
 
@@ -81,7 +84,7 @@ pub(super) fn past_the_clock_faults(timeline: &Timeline) -> Vec<String> {
         let node = visible(&watch.node, NAME_CHARS_MAX);
         if let Some(reason) = &watch.reason {
             return Some(format!(
-                "{node}: unknown whether clock faults reach it: {}",
+                "cannot determine whether clock faults affect {node}: {}",
                 visible(reason, 4 * NAME_CHARS_MAX)
             ));
         }
@@ -92,10 +95,12 @@ pub(super) fn past_the_clock_faults(timeline: &Timeline) -> Vec<String> {
         match (watch.n_past, watch.n_unreached) {
             (0, 0) => None,
             (0, n) => Some(format!(
-                "clock faults do not reach {n} processes of {node}{program}: they run without the redirect"
+                "clock faults do not affect {n} processes of {node}{program}: they run without \
+                 Squall's clock interception"
             )),
             (n, _) => Some(format!(
-                "clock faults do not reach {node}{program}: it reads the clock by system calls, {n} of {}",
+                "clock faults do not affect {node}{program}: it reads the clock through direct \
+                 system calls ({n} of the {} system calls observed)",
                 watch.n_calls
             )),
         }

@@ -71,14 +71,18 @@ fn finding(readiness: &Readiness, timeline: &Timeline) -> Option<RuleFinding> {
         },
     };
     let reason = readiness.reason.iter().map(|reason| {
-        format!("last answer of {} at {}: {reason}", readiness.node, seconds(readiness.time_ns))
+        format!(
+            "last readiness check of {} at {}: {reason}",
+            readiness.node,
+            seconds(readiness.time_ns)
+        )
     });
     Some(found.with_evidence(reason.chain(log_evidence(&readiness.node, &readiness.log_tail))))
 }
 
 fn unknown(readiness: &Readiness, why: &str) -> RuleFinding {
     let message = format!(
-        "node {} was not ready within {}, but liveness cannot be judged: {why}",
+        "node {} was not ready within {}, but liveness cannot be checked: {why}",
         readiness.node,
         bound(readiness)
     );

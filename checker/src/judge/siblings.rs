@@ -19,19 +19,20 @@ pub(super) fn findings(history: &History) -> Vec<RuleFinding> {
     let mut findings = Vec::new();
     if let Some((key, flaw)) = broken.iter().min_by_key(|(_, flaw)| certain_ns(history, flaw)) {
         findings.push(
-            told(history, *key, flaw).with_evidence(others(broken.len(), "keys break the rule")),
+            told(history, *key, flaw).with_evidence(others(broken.len(), "keys violate this rule")),
         );
     }
     if findings.is_empty() {
         findings.extend(siblings::outlived(history).map(|places| outlived(history, places)));
     }
     if let Some((key, Flaw::Unjudged(reason))) = unjudged.first() {
-        let message = format!("{} could not be judged: {reason}", name(history, *key));
-        let more = others(unjudged.len(), "keys could not be judged");
+        let message = format!("{} could not be checked: {reason}", name(history, *key));
+        let more = others(unjudged.len(), "keys could not be checked");
         findings.push(RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(more));
     }
     if findings.is_empty() && !history.operations.is_empty() {
-        let message = "later reads of each key contain each acknowledged value, or one that may have replaced it";
+        let message = "for every key, later reads return each acknowledged value or a value that may have \
+             replaced it";
         findings.push(RuleFinding::new(RULE, Verdict::Valid, message));
     }
     findings
@@ -41,7 +42,8 @@ fn outlived(history: &History, places: [usize; 3]) -> RuleFinding {
     let [older, newer, read] = places.map(|place| &history.operations[place]);
     let [old, new] = [older, newer].map(|write| Value::of(history, write.argument));
     let message = format!(
-        "a read of {} shows {old} beside {new}, whose write began after {old} was acknowledged and must replace it",
+        "a read of {} returned both {old} and {new}, but {new} was written after {old} was \
+         acknowledged and should have replaced it",
         name(history, read.key)
     );
     let told = [("write", older), ("write", newer), ("read", read)];
@@ -50,7 +52,7 @@ fn outlived(history: &History, places: [usize; 3]) -> RuleFinding {
 }
 
 fn others(count: usize, what: &str) -> Option<String> {
-    (count > 1).then(|| format!("{count} {what} in all; this is the first"))
+    (count > 1).then(|| format!("in total, {count} {what}; this is the first"))
 }
 
 /// The read after whose end there was no doubt.
@@ -68,13 +70,14 @@ fn told(history: &History, key: Option<KeyId>, flaw: &Flaw) -> RuleFinding {
     let operation = |place: &usize| &history.operations[*place];
     let (message, evidence) = match flaw {
         Flaw::Phantom { read, value } => {
-            let message = format!("a read of {name} shows {value}, which no write can explain");
+            let message = format!("a read of {name} returned {value}, which no write can explain");
             (message, vec![tell(history, "read", operation(read))])
         }
         Flaw::Lost { read, write } => {
             let value = Value::of(history, operation(write).argument);
             let message = format!(
-                "{value} was acknowledged and is lost: a later read of {name} shows neither {value} nor a value that may have replaced it"
+                "{value} was acknowledged but lost: a later read of {name} returned neither \
+                 {value} nor a value that may have replaced it"
             );
             let evidence = vec![
                 tell(history, "write", operation(write)),
@@ -99,10 +102,12 @@ fn tell(history: &History, f: &str, operation: &Operation) -> String {
         "read" => operation.observed().map_or(Value::Null, |seen| Value::of(history, seen)),
         _ => Value::of(history, operation.argument),
     };
-    let end = operation.returned_ns().map_or_else(|| "the end of time".into(), seconds);
+    let end = operation
+        .returned_ns()
+        .map_or_else(|| "never returned".into(), |ns| format!("returned at {}", seconds(ns)));
     let line = operation.invoke_line();
     format!(
-        "process {} had the {f} of {value} from {} to {end}, line {line}",
+        "process {} invoked a {f} of {value} at {}, which {end} (line {line})",
         operation.process,
         seconds(operation.invoked_ns)
     )

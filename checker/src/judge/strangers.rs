@@ -14,7 +14,7 @@ const RULE: &str = "operations";
 
 /// The way out where no built-in model fits.
 pub(super) const OWN_MODEL: &str =
-    "for any other object, write a model of your own and name it with `--model-program`";
+    "for any other data type, write your own model and pass it with `--model-program`";
 
 /// Longest name in a message, in characters.
 const SHOWN_CHARS_MAX: usize = 40;
@@ -76,18 +76,20 @@ pub(super) fn question(history: &History, given: &FieldNames) -> Option<RuleFind
         false => format!("{} and {last} do", names.join(", ")),
     };
     let message = format!(
-        "nobody said what {what}: Squall judges registers, sets, queues, counters, locks, banks, logs, ids and transactions"
+        "Squall does not know what {what}: it has built-in models for registers, sets, queues, \
+         counters, locks, banks, logs, unique IDs and transactions"
     );
     let mut answers: Vec<String> = Vec::new();
     for (object, functions) in OBJECTS {
         if let Some(items) = items(history, &strangers, functions) {
-            answers.push(format!("for {object} type `{}`", given.option_with(items)));
+            answers.push(format!("for {object}, type `{}`", given.option_with(items)));
         }
     }
     if answers.is_empty() {
         let items: Vec<String> = strangers.iter().map(|name| format!("…={name}")).collect();
         answers.push(format!(
-            "if they have another name here, type `{}`; `squall check --help` lists the names",
+            "if Squall knows these operations under other names, type `{}`; `squall check --help` \
+             lists the names",
             given.option_with(items)
         ));
     }

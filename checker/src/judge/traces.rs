@@ -67,7 +67,7 @@ fn late(rule: &str, message: String, stall_ms: u64) -> RuleFinding {
         return RuleFinding::broken(rule, Class::Liveness, message);
     }
     let message = format!(
-        "{message}; this cannot be judged, as the harness itself stalled for {stall_ms} ms"
+        "{message}; this is inconclusive, because the harness itself stalled for {stall_ms} ms"
     );
     RuleFinding::new(rule, Verdict::Unknown, message)
 }
@@ -125,10 +125,11 @@ fn nothing_answered(
     let asked: BTreeSet<&str> = tried().filter_map(|tried| history.node(tried)).collect();
     let asked = match asked.len() {
         0 => String::new(),
-        _ => format!(" at {}", asked.into_iter().collect::<Vec<_>>().join(", ")),
+        _ => format!(" to {}", asked.into_iter().collect::<Vec<_>>().join(", ")),
     };
     let message = format!(
-        "none of the {n_tried} operations that clients began{asked} {} or more after the last heal succeeded, with {} of {} nodes up",
+        "none of the {n_tried} operations that clients sent{asked} at least {} after the last \
+         heal succeeded, although {} of {} nodes were up",
         seconds(FRESH_NS),
         calm.live.len(),
         header.nodes.len()
@@ -147,12 +148,12 @@ fn not_judged(
     let missing = header.nodes.iter().filter(|node| !traces.has(node)).filter_map(|node| {
         let ready = timeline.readiness.iter().find(|ready| ready.ok && ready.node == *node)?;
         Some(format!(
-            "the trace of {node} is missing, although it was ready at {}",
+            "the trace of {node} is missing, although the node was ready at {}",
             seconds(ready.time_ns)
         ))
     });
     let damaged =
-        traces.errors().map(|(node, error)| format!("the trace of {node} cannot be read: {error}"));
+        traces.errors().map(|(node, error)| format!("cannot read the trace of {node}: {error}"));
     let doubtful = traces.raft().into_iter().flat_map(|raft| raft.doubts(conditions));
     let doubtful = doubtful
         .map(|doubt| format!("the trace of {} is incomplete: {}", doubt.node, doubt.reason));

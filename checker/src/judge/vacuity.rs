@@ -21,7 +21,11 @@ pub(super) fn of_nothing(history: &History) -> Vec<RuleFinding> {
     {
         return Vec::new();
     }
-    vec![vacuous(RULE, "no operation in this history reports a result", RECORD_READS)]
+    vec![vacuous(
+        RULE,
+        "no operation in this history returned a result that can be checked",
+        RECORD_READS,
+    )]
 }
 
 /// Whether an operation says something about the state that it found. A write that was acknowledged
@@ -78,13 +82,16 @@ pub(super) fn unobserved_keys(history: &History) -> Option<String> {
         done.iter().zip(&seen).filter(|(done, seen)| **done && !**seen).count(),
     );
     (blind > 0 && blind < all).then(|| {
-        format!("{blind} of {all} keys were never observed: no operation on them reports a result")
+        format!(
+            "{blind} of {all} keys were never observed: no operation on them returned a result \
+             that can be checked"
+        )
     })
 }
 
 /// The remedy for a history in which nothing was observed.
 pub(super) const RECORD_READS: &str =
-    "the history needs successful reads with the values they returned";
+    "the history needs successful reads, including the values they returned";
 
 /// Whether an operation says something about the system: it was done, or it failed and reports what
 /// it saw instead (`{"kind": "mismatch", "seen": 5}`). A mere refusal proves nothing.

@@ -203,33 +203,45 @@ impl ModelChoice {
             ModelChoice::Queue => "enqueue, dequeue",
             ModelChoice::Mutex => "acquire, release",
             ModelChoice::UnorderedQueue => {
-                "enqueue, dequeue, drain; in any order, each element once"
+                "enqueue, dequeue, drain; each element is dequeued once, in any order"
             }
             ModelChoice::TotalQueue => {
-                "enqueue, dequeue, drain; nothing is lost, repeats are allowed"
+                "enqueue, dequeue, drain; no element is lost, duplicates are allowed"
             }
             ModelChoice::UniqueIds => "generate",
-            ModelChoice::TolerantSet => "add, read; complete at the last read",
-            ModelChoice::LongFork => "txn of one write, txn of reads",
-            ModelChoice::Bank => "transfer, read; no balance below 0",
+            ModelChoice::TolerantSet => {
+                "add, read; the last read must contain every acknowledged element"
+            }
+            ModelChoice::LongFork => "txn with one write, txn with only reads",
+            ModelChoice::Bank => "transfer, read; no balance may be negative",
             ModelChoice::OverdraftBank => "transfer, read",
-            ModelChoice::OrderedQueue => "enqueue, dequeue, drain; in order, each element once",
-            ModelChoice::Lock => "acquire, release; one client at a time",
+            ModelChoice::OrderedQueue => {
+                "enqueue, dequeue, drain; each element is dequeued once, in order"
+            }
+            ModelChoice::Lock => "acquire, release; one holder at a time",
             ModelChoice::Log => "send, poll, txn, assign, subscribe; messages with offsets",
-            ModelChoice::OwnerLock => "acquire, release; only its owner releases it",
-            ModelChoice::ReentrantLock => "acquire, release; its owner may acquire it again",
-            ModelChoice::FencedLock => "acquire, release; each owner gets a larger number",
+            ModelChoice::OwnerLock => "acquire, release; only the owner may release the lock",
+            ModelChoice::ReentrantLock => "acquire, release; the owner may acquire the lock again",
+            ModelChoice::FencedLock => {
+                "acquire, release; each new owner gets a larger fencing token"
+            }
             ModelChoice::ReentrantFencedLock => {
                 "acquire, release; a fenced lock that its owner may acquire again"
             }
             ModelChoice::Semaphore(_) => {
                 "acquire, release; semaphore-2 has 2 permits, semaphore-3 has 3"
             }
-            ModelChoice::PlainCounter => "add, inc, dec, read; what additions return is not judged",
-            ModelChoice::TolerantCounter => "add, inc, dec, read; right at each final read",
-            ModelChoice::SetFull => "add, read; may be late, loses nothing that was seen",
-            ModelChoice::Ledger => "transfer of [account, amount]; no account is overdrawn",
-            ModelChoice::Upsert => "upsert, read; no record is made twice",
+            ModelChoice::PlainCounter => {
+                "add, inc, dec, read; the return values of adds are not checked"
+            }
+            ModelChoice::TolerantCounter => {
+                "add, inc, dec, read; only the final reads must be correct"
+            }
+            ModelChoice::SetFull => {
+                "add, read; elements may appear late, but must not disappear once seen"
+            }
+            ModelChoice::Ledger => "transfer of [account, amount]; no account may be overdrawn",
+            ModelChoice::Upsert => "upsert, read; no record may be created twice",
         }
     }
 

@@ -154,20 +154,22 @@ impl Key {
                 }
             }
             Asked::Cas { .. } => {
-                return Some(self.leave("a compare-and-set has a value that is no integer".into()));
-            }
-            Asked::Write(Value::Null) => {
                 return Some(
-                    self.leave("null is written, which is also the value before any write".into()),
+                    self.leave("a compare-and-set uses a value that is not an integer".into()),
                 );
             }
+            Asked::Write(Value::Null) => {
+                return Some(self.leave(
+                    "a write of null cannot be distinguished from the initial value".into(),
+                ));
+            }
             Asked::Write(Value::Foreign) => {
-                return Some(self.leave("a value is written that is no integer".into()));
+                return Some(self.leave("a written value is not an integer".into()));
             }
             Asked::Other => {
-                return Some(self.leave(
-                    "an operation is neither a read nor a write nor a compare-and-set".into(),
-                ));
+                return Some(
+                    self.leave("an operation is not a read, a write or a compare-and-set".into()),
+                );
             }
         }
         self.in_flight.insert((operation.invoked_ns, operation.place));

@@ -160,14 +160,18 @@ impl Search<'_> {
 fn violation(context: &Context<'_>, problem: &Problem, settings: Settings<'_>) -> Broken {
     let feeds = match settings.streams {
         [only] => words::feed(context.opening(only.opening)),
-        _ => "the feeds".to_owned(),
+        _ => "the change feeds".to_owned(),
     };
     let (rule, message) = if settings.liveness {
-        let message = format!("in every order of the operations, {feeds} never showed some change");
+        let message = format!(
+            "{feeds} failed to deliver at least one change, in every possible order of the \
+             operations"
+        );
         (Rule::NeverCame, message)
     } else {
         let message = format!(
-            "no order of the operations explains what {feeds} showed: a change is lost, doubled, invented or out of order"
+            "no order of the operations explains the events that {feeds} delivered: a change is \
+             lost, duplicated, spurious or out of order"
         );
         (Rule::Unexplained, message)
     };

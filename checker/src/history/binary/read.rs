@@ -44,7 +44,7 @@ fn history(source: &mut (impl Read + Send), threads: usize) -> Result<History> {
     exactly(source, &mut begin)?;
     let (magic, version) = begin.split_at(8);
     if magic != MAGIC {
-        return Err(wrong("it does not begin as one"));
+        return Err(wrong("the file does not start with the expected magic bytes"));
     }
     let version = u32::from_le_bytes(version.try_into().expect("four bytes of twelve are left"));
     if version != VERSION {
@@ -67,7 +67,7 @@ fn history(source: &mut (impl Read + Send), threads: usize) -> Result<History> {
         parallel::relay(threads, fill, |operations| history.operations.append(operations))?;
     }
     if source.read(&mut [0])? > 0 {
-        return Err(wrong("something follows its end"));
+        return Err(wrong("there is extra data after the end of the history"));
     }
     history.operations.shrink_to_fit();
     Ok(history)
@@ -75,7 +75,7 @@ fn history(source: &mut (impl Read + Send), threads: usize) -> Result<History> {
 
 fn exactly(source: &mut impl Read, into: &mut [u8]) -> Result<()> {
     source.read_exact(into).map_err(|error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => wrong("it is cut"),
+        io::ErrorKind::UnexpectedEof => wrong("the file is truncated"),
         _ => error.into(),
     })
 }
@@ -104,16 +104,16 @@ fn section(source: &mut impl Read, bytes_max: u64, bytes: &mut Vec<u8>) -> Resul
     let mut fields = Fields(&head);
     let (length, expected) = (fields.number()?, fields.number()?);
     if length > bytes_max {
-        return Err(wrong("a section is longer than it may be"));
+        return Err(wrong("a section exceeds the maximum length"));
     }
     bytes.clear();
     // Grows with what comes, whatever the length says.
     let count = source.take(length).read_to_end(bytes)?;
     if (count as u64) < length {
-        return Err(wrong("it is cut"));
+        return Err(wrong("the file is truncated"));
     }
     if checksum(bytes) != expected {
-        return Err(wrong("its checksum does not fit, so it is damaged"));
+        return Err(wrong("checksum mismatch, so the file is corrupt"));
     }
     Ok(())
 }
@@ -138,7 +138,7 @@ struct Fields<'a>(&'a [u8]);
 impl<'a> Fields<'a> {
     fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
         let (array, rest) =
-            self.0.split_first_chunk::<N>().ok_or_else(|| wrong("a table is cut"))?;
+            self.0.split_first_chunk::<N>().ok_or_else(|| wrong("a table is truncated"))?;
         self.0 = rest;
         Ok(*array)
     }
@@ -150,17 +150,18 @@ impl<'a> Fields<'a> {
     fn text(&mut self) -> Result<&'a str> {
         let length = self.array().map(u32::from_le_bytes)? as usize;
         let (text, rest) =
-            self.0.split_at_checked(length).ok_or_else(|| wrong("a table is cut"))?;
+            self.0.split_at_checked(length).ok_or_else(|| wrong("a table is truncated"))?;
         self.0 = rest;
-        std::str::from_utf8(text).map_err(|_| wrong("a text is no UTF-8"))
+        std::str::from_utf8(text).map_err(|_| wrong("a string is not valid UTF-8"))
     }
 
     fn tables(mut self) -> Result<History> {
         let mut history = History { lines: self.number()?, ..History::default() };
         let (line, bytes) = (self.number()?, self.number()?);
         if line != 0 {
-            let bytes =
-                usize::try_from(bytes).map_err(|_| wrong("its cut line is longer than memory"))?;
+            let bytes = usize::try_from(bytes).map_err(|_| {
+                wrong("the recorded length of the truncated last line is too large")
+            })?;
             history.cut_line = Some(CutLine { line, bytes });
         }
         history.header = self.header()?;
@@ -168,11 +169,11 @@ impl<'a> Fields<'a> {
             let line = self.number()?;
             let text = self.text()?;
             let is_feed = history.feeds.take(text.as_bytes(), line);
-            if is_feed.map_err(|_| wrong("a line of a feed cannot be read"))? {
+            if is_feed.map_err(|_| wrong("a change feed line is invalid"))? {
                 continue;
             }
-            let event =
-                serde_json::from_str(text).map_err(|_| wrong("a mark is no event of a history"))?;
+            let event = serde_json::from_str(text)
+                .map_err(|_| wrong("a nemesis or harness event is invalid"))?;
             history.marks.push(Mark { line, event });
         }
         for table in [
@@ -184,7 +185,11 @@ impl<'a> Fields<'a> {
             *table = self.names()?;
         }
         history.values = self.values()?;
-        if self.0.is_empty() { Ok(history) } else { Err(wrong("something follows its tables")) }
+        if self.0.is_empty() {
+            Ok(history)
+        } else {
+            Err(wrong("there is extra data after the tables"))
+        }
     }
 
     fn header(&mut self) -> Result<Option<Header>> {
@@ -192,8 +197,8 @@ impl<'a> Fields<'a> {
         if text.is_empty() {
             return Ok(None);
         }
-        let header: Header = serde_json::from_str(text)
-            .map_err(|_| wrong("its header is no header of a history"))?;
+        let header: Header =
+            serde_json::from_str(text).map_err(|_| wrong("the header is invalid"))?;
         if header.squall_history != FORMAT_VERSION {
             return Err(ReadErrorKind::FormatVersion {
                 found: header.squall_history,
@@ -207,7 +212,7 @@ impl<'a> Fields<'a> {
         let mut names = Names::default();
         for place in 0..self.number()? {
             if names.intern(self.text()?) as u64 != place {
-                return Err(wrong("a name stands twice"));
+                return Err(wrong("a name table has a duplicate entry"));
             }
         }
         Ok(names)
@@ -223,9 +228,9 @@ impl<'a> Fields<'a> {
                 [TEXT] => {
                     let json = self.text()?;
                     serde_json::from_str::<IgnoredAny>(json)
-                        .map_err(|_| wrong("a value is no JSON"))?;
+                        .map_err(|_| wrong("a value is not valid JSON"))?;
                     let value =
-                        values.intern(json).map_err(|_| wrong("a value is nested too deep"))?;
+                        values.intern(json).map_err(|_| wrong("a value is nested too deeply"))?;
                     (value, Extent { depth: 0, bytes: json.len() })
                 }
                 [PAIR] => {
@@ -235,18 +240,16 @@ impl<'a> Fields<'a> {
                     let bytes = one.bytes + other.bytes + "[,]".len();
                     (values.pair_of(first, second), Extent { depth, bytes })
                 }
-                _ => return Err(wrong("a value is of no known kind")),
+                _ => return Err(wrong("a value has an unknown type tag")),
             };
             if extent.bytes > bytes_max {
-                return Err(wrong("a value is far longer than the file"));
+                return Err(wrong("a value expands to far more than the size of the file"));
             }
             if extent.depth > DEPTH_MAX {
-                return Err(wrong("a value is nested too deep"));
+                return Err(wrong("a value is nested too deeply"));
             }
             if value.place() != Some(extents.len()) {
-                return Err(wrong(
-                    "a value stands twice, or is not spelled as such files spell it",
-                ));
+                return Err(wrong("a value is duplicated or is not in canonical form"));
             }
             extents.push(extent);
         }
@@ -257,7 +260,7 @@ impl<'a> Fields<'a> {
     fn earlier_value(&mut self, extents: &[Extent]) -> Result<(ValueId, Extent)> {
         let value = known(ValueId::of_raw(self.number()? as i64), extents.len())
             .filter(|value| *value != ValueId::NONE);
-        let value = value.ok_or_else(|| wrong("a pair of values names one that is not there"))?;
+        let value = value.ok_or_else(|| wrong("a pair refers to a value that does not exist"))?;
         let inline = Extent { depth: usize::from(value.is_small_pair()), bytes: 1 };
         Ok((value, value.place().map_or(inline, |place| extents[place])))
     }
@@ -296,7 +299,7 @@ impl Limits {
     fn operations(&self, section: &[u8], operations: &mut Vec<Operation>) -> Result<()> {
         let (rows, rest) = section.as_chunks::<ROW_BYTES>();
         if !rest.is_empty() {
-            return Err(wrong("a section ends within an operation"));
+            return Err(wrong("a section ends in the middle of an operation"));
         }
         operations.reserve(rows.len());
         for row in rows {
@@ -319,22 +322,22 @@ impl Limits {
             0 => Outcome::Ok,
             1 => Outcome::Fail,
             2 => Outcome::Unknown,
-            _ => return Err(wrong("an operation ended in no known way")),
+            _ => return Err(wrong("an operation has an unknown outcome code")),
         };
         let never = returned_ns == NEVER_NS;
         if never != (outcome == Outcome::Unknown)
             || invoked_ns > TIME_NS_MAX
             || (!never && !(invoked_ns..=TIME_NS_MAX).contains(&returned_ns))
         {
-            return Err(wrong("the times of an operation contradict each other or its outcome"));
+            return Err(wrong("an operation's timestamps contradict each other or its outcome"));
         }
         if invoke_line == 0 || (complete_line == 0 && !never) {
-            return Err(wrong("an operation stands on no line"));
+            return Err(wrong("an operation has no line number"));
         }
         if u64::from(invoke_line.max(complete_line)) > self.lines {
-            return Err(wrong("an operation is on a line that the history does not have"));
+            return Err(wrong("an operation's line number is past the end of the history"));
         }
-        let names = || wrong("an operation names something that is not there");
+        let names = || wrong("an operation refers to a name or value that does not exist");
         let value = |value| known(value, self.values).ok_or_else(names);
         let small = |number: u16, count: usize| match number.checked_sub(1).map(usize::from) {
             None => Ok(None),

@@ -80,7 +80,7 @@ fn names(out: &mut Vec<u8>, names: &Names) -> io::Result<()> {
 
 fn text(out: &mut Vec<u8>, text: &str) -> io::Result<()> {
     let length = u32::try_from(text.len())
-        .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "a text is past 4 GiB"))?;
+        .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "a string is longer than 4 GiB"))?;
     out.extend(length.to_le_bytes());
     out.extend(text.as_bytes());
     Ok(())

@@ -28,7 +28,7 @@ impl<'de> Deserialize<'de> for Revision {
         impl Visitor<'_> for OfNumber {
             type Value = Revision;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a revision, which is an integer")
+                f.write_str("an integer revision")
             }
             fn visit_i64<E: Error>(self, number: i64) -> Result<Revision, E> {
                 Ok(Revision(number))
@@ -37,7 +37,8 @@ impl<'de> Deserialize<'de> for Revision {
                 i64::try_from(number).map(Revision).map_err(E::custom)
             }
             fn visit_str<E: Error>(self, text: &str) -> Result<Revision, E> {
-                Revision::of(text).ok_or_else(|| E::custom(format!("{text:?} is not a revision")))
+                Revision::of(text)
+                    .ok_or_else(|| E::custom(format!("{text:?} is not a valid revision")))
             }
         }
         deserializer.deserialize_any(OfNumber)
@@ -92,7 +93,7 @@ impl<'de> Deserialize<'de> for Known {
         impl<'de> Visitor<'de> for OfAnything {
             type Value = Known;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a text or an object")
+                f.write_str("a string or an object")
             }
             fn visit_str<E: Error>(self, why: &str) -> Result<Known, E> {
                 Ok(Known { why: why.to_owned(), ..Known::default() })

@@ -6,29 +6,30 @@ use crate::escape::visible;
 const BY_BYTES: [(&[u8], &str); 19] = [
     (
         b"SQLite format 3\0",
-        "an SQLite database: write its operations to a file, one JSON object a line",
+        "an SQLite database; export its operations to a file with one JSON object per line",
     ),
-    (b"PK\x03\x04", "a zip archive: unpack it with `unzip FILE`, and name the history in it"),
+    (b"PK\x03\x04", "a zip archive; extract it with `unzip FILE` and pass the history file inside"),
     (b"PK\x05\x06", "an empty zip archive"),
-    (b"\x28\xb5\x2f\xfd", "packed with zstd: type `zstd -dc FILE | squall check -`"),
-    (b"\xfd7zXZ\0", "packed with xz: type `xz -dc FILE | squall check -`"),
-    (b"BZh", "packed with bzip2: type `bzip2 -dc FILE | squall check -`"),
-    (b"\x04\x22\x4d\x18", "packed with lz4: type `lz4 -dc FILE | squall check -`"),
-    (b"7z\xbc\xaf\x27\x1c", "a 7z archive: unpack it, and name the history in it"),
-    (b"\x89PNG", "a PNG picture"),
-    (b"\xff\xd8\xff", "a JPEG picture"),
-    (b"GIF8", "a GIF picture"),
+    (b"\x28\xb5\x2f\xfd", "compressed with zstd; type `zstd -dc FILE | squall check -`"),
+    (b"\xfd7zXZ\0", "compressed with xz; type `xz -dc FILE | squall check -`"),
+    (b"BZh", "compressed with bzip2; type `bzip2 -dc FILE | squall check -`"),
+    (b"\x04\x22\x4d\x18", "compressed with lz4; type `lz4 -dc FILE | squall check -`"),
+    (b"7z\xbc\xaf\x27\x1c", "a 7z archive; extract it and pass the history file inside"),
+    (b"\x89PNG", "a PNG image"),
+    (b"\xff\xd8\xff", "a JPEG image"),
+    (b"GIF8", "a GIF image"),
     (b"%PDF", "a PDF document"),
-    (b"\x7fELF", "a program"),
+    (b"\x7fELF", "an executable"),
     (
         b"PAR1",
-        "a Parquet file: write its rows as JSON lines, in pandas with `to_json(orient=\"records\", lines=True)`",
+        "a Parquet file; export its rows as JSON lines, for example in pandas with \
+         `to_json(orient=\"records\", lines=True)`",
     ),
-    (b"JEPSEN", "Jepsen's binary file of a test: name the `history.edn` beside it"),
-    (b"\xff\xfe\0\0", "UTF-32: type `iconv -f UTF-32 -t UTF-8 FILE | squall check -`"),
-    (b"\0\0\xfe\xff", "UTF-32: type `iconv -f UTF-32 -t UTF-8 FILE | squall check -`"),
-    (b"{\\rtf", "a document in RTF: save it as plain text"),
-    (b"\xd0\xcf\x11\xe0", "an old Office document: save it as plain text"),
+    (b"JEPSEN", "Jepsen's binary test file; pass the `history.edn` in the same directory"),
+    (b"\xff\xfe\0\0", "encoded as UTF-32; type `iconv -f UTF-32 -t UTF-8 FILE | squall check -`"),
+    (b"\0\0\xfe\xff", "encoded as UTF-32; type `iconv -f UTF-32 -t UTF-8 FILE | squall check -`"),
+    (b"{\\rtf", "an RTF document; save it as plain text"),
+    (b"\xd0\xcf\x11\xe0", "a legacy Office document; save it as plain text"),
 ];
 
 /// Where the mark of a tar archive stands.
@@ -44,7 +45,7 @@ pub(super) fn named(head: &[u8]) -> Option<String> {
     }
     if head.get(TAR_MARK.0..).is_some_and(|rest| rest.starts_with(TAR_MARK.1)) {
         return Some(
-            "a tar archive: unpack it with `tar xf FILE`, and name the history in it".into(),
+            "a tar archive; extract it with `tar xf FILE` and pass the history file inside".into(),
         );
     }
     let text = head.trim_ascii_start();
@@ -52,10 +53,12 @@ pub(super) fn named(head: &[u8]) -> Option<String> {
         text.get(..word.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(word.as_bytes()))
     };
     if ["<!doctype html", "<html", "<head", "<body"].into_iter().any(begins) {
-        return Some("an HTML page: download the file itself, not the page that shows it".into());
+        return Some(
+            "an HTML page; download the raw file instead of the web page that displays it".into(),
+        );
     }
     if text.starts_with(b"<?xml") || text.starts_with(b"<svg") {
-        return Some("XML, which no history is written in".into());
+        return Some("XML, which is not a supported history format".into());
     }
     let first = &text[..text.len().min(4 << 10)];
     let has = |piece: &[u8]| memchr::memmem::find(first, piece).is_some();
@@ -65,14 +68,14 @@ pub(super) fn named(head: &[u8]) -> Option<String> {
         || begins("squall_plan")
         || has(b"\nsquall_plan =")
     {
-        return Some("a plan of a run: type `squall run --plan FILE`".into());
+        return Some("a plan file; to run it, type `squall run --plan FILE`".into());
     }
     if begins("[topology]") || has(b"\n[topology]") {
-        return Some("a topology: type `squall run --topology FILE`".into());
+        return Some("a topology file; to use it, type `squall run --topology FILE`".into());
     }
     if text.starts_with(b"{\"log\":") && has(b"\"stream\":") {
         return Some(
-            "a log as Docker stores it: type `docker logs CONTAINER | squall check -`".into(),
+            "a Docker JSON log file; type `docker logs CONTAINER | squall check -`".into(),
         );
     }
     if let Err(error) = std::str::from_utf8(head)
@@ -80,14 +83,21 @@ pub(super) fn named(head: &[u8]) -> Option<String> {
         && !head.contains(&0)
     {
         return Some(
-            "in an encoding other than UTF-8 and UTF-16, perhaps Latin-1: type `iconv -f LATIN1 -t UTF-8 FILE | squall check -`".into(),
+            "not encoded as UTF-8 or UTF-16; if it is Latin-1, type `iconv -f LATIN1 -t UTF-8 \
+             FILE | squall check -`"
+                .into(),
         );
     }
     if text.starts_with(b"{") && has(b"\"squall_proof\"") {
-        return Some("a proof: type `squall check HISTORY --verify FILE`".into());
+        return Some(
+            "a proof file; to verify it, type `squall check HISTORY --verify FILE`".into(),
+        );
     }
     if text.starts_with(b"{:") && has(b":valid?") && !has(b":process") {
-        return Some("the results of a test of Jepsen's: name the `history.edn` beside it".into());
+        return Some(
+            "the results file of a Jepsen test; pass the `history.edn` in the same directory"
+                .into(),
+        );
     }
     None
 }
@@ -103,12 +113,13 @@ pub(super) fn guessed(head: &[u8]) -> Option<String> {
     let first = lines.first()?;
     let shown = visible(&String::from_utf8_lossy(first), SHOWN_CHARS_MAX);
     if head.contains(&0) {
-        return Some("a binary file of an unknown kind".into());
+        return Some("a binary file in an unknown format".into());
     }
     if let Some(form) = memchr::memmem::find(first, b"{:") {
         let before = visible(String::from_utf8_lossy(&first[..form]).trim(), SHOWN_CHARS_MAX);
         return Some(format!(
-            "EDN with `{before}` before each `{{`: type `sed 's/^[^{{]*//' FILE | squall check -`"
+            "EDN with the prefix `{before}` before each `{{`; to strip the prefix, type `sed \
+             's/^[^{{]*//' FILE | squall check -`"
         ));
     }
     for (separator, name) in [(b',', "commas"), (b';', "semicolons"), (b'\t', "tabs")] {
@@ -116,12 +127,12 @@ pub(super) fn guessed(head: &[u8]) -> Option<String> {
         let count = columns(first);
         if count >= 2 && !first.contains(&b'{') && lines.iter().all(|line| columns(line) == count) {
             return Some(format!(
-                "a table with {name} between its columns, and begins with `{shown}`: write each row as a JSON object, in pandas with \
-                 `to_json(orient=\"records\", lines=True)`"
+                "a table separated by {name} that starts with `{shown}`; convert each row to a \
+                 JSON object, for example in pandas with `to_json(orient=\"records\", lines=True)`"
             ));
         }
     }
-    Some(format!("neither JSON nor EDN nor a log of Jepsen's, and begins with `{shown}`"))
+    Some(format!("not JSON, EDN or a Jepsen log, and starts with `{shown}`"))
 }
 
 #[cfg(test)]

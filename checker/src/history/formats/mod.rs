@@ -310,7 +310,7 @@ fn without_line_numbers<'a>(text: Text<'a>, findings: &Findings) -> std::io::Res
     if text::without_numbers(&text.head).filter(is_known).is_none() {
         return Ok(text);
     }
-    findings.note("the numbers before the lines were left out");
+    findings.note("the line numbers at the start of each line were ignored");
     text.unnumbered()
 }
 

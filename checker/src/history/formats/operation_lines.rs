@@ -227,9 +227,10 @@ impl Rows {
         } else {
             return Ok(());
         };
-        let f = if WITH_RESULT.contains(&f) { "that returned " } else { "" };
+        let f = if WITH_RESULT.contains(&f) { "returned but " } else { "" };
         Err(self.error(ReadErrorKind::Row(format!(
-            "`{}` {f}without `{missing}`: write `null` for nothing; Go's `omitempty` leaves out a 0",
+            "`{}` {f}has no `{missing}` field; write `null` if there is no value (Go's \
+             `omitempty` also drops a 0)",
             row.f.as_str()
         ))))
     }
@@ -302,7 +303,7 @@ impl Rows {
             }
             (_, None) => {
                 return Err(self.error(ReadErrorKind::Row(
-                    "a `cas` that returned says `true` or `false` in `res`".into(),
+                    "a completed `cas` must have `true` or `false` in `res`".into(),
                 )));
             }
         }

@@ -28,7 +28,8 @@ fn unknown_of_feeds(header: &Header) -> Option<String> {
     let mut words = promises::words(header).into_iter();
     let word = words.find(|word| !promises::WORDS.contains(&word.as_str()))?;
     Some(format!(
-        "the header's `{FEEDS}` has the unknown word `{}`; type `{}`, or any of `{}` with spaces between them",
+        "the header field `{FEEDS}` has the unknown value `{}`; type `{}`, or any of `{}` \
+         separated by spaces",
         visible(&word, WORD_CHARS_MAX),
         promises::WORDS[0],
         promises::WORDS[1..].join("`, `")
@@ -43,10 +44,10 @@ fn unknown_level(fields: &Map<String, Value>) -> Option<String> {
     };
     let error = word.parse::<Level>().err()?;
     let remedy = match promises::WORDS.contains(&word.as_str()) {
-        true => format!("for change feeds type `\"{FEEDS}\":\"{word}\"`"),
-        false => "for single objects type `linearizable`".to_owned(),
+        true => format!("for a change feed guarantee, type `\"{FEEDS}\":\"{word}\"`"),
+        false => "for single objects, type `linearizable`".to_owned(),
     };
-    Some(format!("the header's `{PROMISES}`: {error}; {remedy}"))
+    Some(format!("invalid header field `{PROMISES}`: {error}; {remedy}"))
 }
 
 #[cfg(test)]

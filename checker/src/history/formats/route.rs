@@ -34,7 +34,8 @@ pub(super) fn choose<'a>(
     let is_fixed =
         has_header(&text.head) || matches!(notation, Notation::Binary | Notation::JepsenLog);
     if is_fixed && given.names_columns() {
-        let message = "the fields of this file have fixed names: leave them out of `--fields`";
+        let message =
+            "this file format has fixed field names; remove the field mappings from `--fields`";
         return Err(ReadErrorKind::Meaning(message.into()));
     }
     let is_named = given.needs_records();

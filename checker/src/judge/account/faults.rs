@@ -14,7 +14,7 @@ pub(super) fn enter_failed_commands(run: &Run<'_>, account: &mut Account) {
     for injection in run.timeline.injected().filter(|it| it.bit == Some(false) && !it.ceased) {
         if let Some(said) = injection.bite_probe.as_ref().and_then(failed_command) {
             let message = format!("{} had no effect: {said}", injection.name());
-            account.lacks(message, "fix that command in the cluster file");
+            account.lacks(message, "fix the fault's command in the cluster file");
         }
     }
 }
@@ -29,30 +29,33 @@ pub(super) fn enter_effects(run: &Run<'_>, account: &mut Account) {
     let messages = timeline.injected().filter_map(|it| Some((without_effect(it)?, it)));
     for (message, Injection { kind, .. }) in messages {
         let remedy = format!(
-            "check with `squall doctor` that this machine supports it, or leave {kind} out of `--faults`"
+            "run `squall doctor` to check that this machine supports the fault, or remove {kind} \
+             from `--faults`"
         );
         account.lacks(message, remedy);
     }
     for message in timeline.injected().filter_map(missing_stage) {
-        account.lacks(message, "the history is incomplete, so record the run again");
+        account.lacks(message, "the history is incomplete; repeat the run");
     }
     if idle::during_the_faults(header, history, timeline) {
         account.lacks(
-            "no operation began or ended during the faults, although they left a majority of the nodes connected",
+            "no operation was invoked or completed during the faults, although a majority of the \
+             nodes stayed connected",
             "use a shorter `--operation-timeout` or a longer `--fault-for`",
         );
     }
     if let Some(message) = rare::no_success_after_a_retry(header, timeline) {
         account.lacks(
             message,
-            "use faults that interrupt operations, such as `--faults kill`, or `--retry none`",
+            "use faults that interrupt operations, such as `--faults kill`, or turn retries off \
+             with `--retry none`",
         );
     }
     for injection in timeline.injected() {
         if let Some(reason) = refusal(injection) {
             account.leaves_untested(
-                format!("the store refused the request of {}: {reason}", injection.name()),
-                "only the partition of this fault was tested",
+                format!("the store rejected the request made by {}: {reason}", injection.name()),
+                "only the network partition that is part of this fault was tested",
             );
         }
     }
@@ -76,16 +79,22 @@ fn enter_kind(kind: &str, timeline: &Timeline, account: &mut Account) {
     if of_kind.clone().any(|injection| injection.skipped.is_none()) {
         return;
     }
-    let leave_out = format!("leave {kind} out of `--faults`");
-    let more_time = format!("use a longer `--time` so that it gets more chances, or {leave_out}");
+    let leave_out = format!("remove {kind} from `--faults`");
+    let more_time = format!(
+        "use a longer `--time` to give the fault more chances to be injected, or {leave_out}"
+    );
     match of_kind.next().map(|first| (refusal(first), first.skipped.as_deref())) {
-        Some((Some(answer), _)) => account
-            .lacks(format!("{kind} was requested, but the store refused it: {answer}"), leave_out),
+        Some((Some(answer), _)) => account.lacks(
+            format!("the fault {kind} was requested, but the store rejected it: {answer}"),
+            leave_out,
+        ),
         Some((None, Some(reason))) => account.lacks(
-            format!("{kind} was requested, but all injections were skipped: {reason}"),
+            format!(
+                "the fault {kind} was requested, but all of its injections were skipped: {reason}"
+            ),
             more_time,
         ),
-        _ => account.lacks(format!("{kind} was requested but never injected"), more_time),
+        _ => account.lacks(format!("the fault {kind} was requested but never injected"), more_time),
     }
 }
 
@@ -101,14 +110,14 @@ fn enter_data_out_of_reach(timeline: &Timeline, account: &mut Account) {
         }
     }
     let Some(first) = nodes.first() else { return };
-    let others = if nodes.len() > 1 { " and others" } else { "" };
+    let others = if nodes.len() > 1 { " and other nodes" } else { "" };
     let listed = |quote: &str| {
         let folders: Vec<String> =
             folders.iter().take(NAMES_MAX).map(|it| format!("{quote}{it}{quote}")).collect();
         folders.join(", ")
     };
     account.lacks(
-        format!("{first}{others} wrote to {}, where no fault of a disk reaches", listed("")),
+        format!("{first}{others} wrote to {}, which disk faults do not cover", listed("")),
         format!("add `data = [{}]` to the cluster file", listed("\"")),
     );
 }
@@ -118,14 +127,17 @@ fn without_effect(injection: &Injection) -> Option<String> {
     let name = injection.name();
     match injection.bit {
         Some(true) => None,
-        Some(false) if injection.ceased => {
-            Some(format!("{name} took effect, but its probe before the heal saw no effect"))
-        }
+        Some(false) if injection.ceased => Some(format!(
+            "{name} took effect, but a probe just before the heal found that the effect had \
+                 stopped"
+        )),
         Some(false) if injection.bite_probe.as_ref().and_then(failed_command).is_some() => None,
-        Some(false) => Some(format!("{name} had no effect: its probe saw none")),
-        None if injection.went_past_asked() => {
-            Some(format!("{name} was never probed, so nothing shows that it took effect"))
+        Some(false) => {
+            Some(format!("{name} had no effect, according to the probe that verifies it"))
         }
+        None if injection.went_past_asked() => Some(format!(
+            "{name} was never verified by a probe, so there is no evidence that it took effect"
+        )),
         None => Some(format!("{name} was started but never applied")),
     }
 }
@@ -149,5 +161,5 @@ fn missing_stage(injection: &Injection) -> Option<String> {
         ("heal-asked", injection.heal_asked_ns.is_none() && healed),
     ];
     let (stage, _) = missing.into_iter().find(|(_, missing)| *missing)?;
-    Some(format!("{} has no stage `{stage}` in the history", injection.name()))
+    Some(format!("the history has no `{stage}` event for {}", injection.name()))
 }

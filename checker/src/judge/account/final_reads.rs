@@ -86,7 +86,7 @@ pub(super) fn enter_objects(run: &Run<'_>, account: &mut Account) {
         if any_writes && tally.attempted_writes > 0 && tally.acknowledged_writes == 0 {
             account.leaves_untested(
                 format!("no write of the workload {workload} was acknowledged"),
-                format!("see its errors in a run with `--workload {workload}`"),
+                format!("to see its errors, run with `--workload {workload}`"),
             );
         }
         account.workloads.push(WorkloadAccount {
@@ -101,14 +101,14 @@ pub(super) fn enter_objects(run: &Run<'_>, account: &mut Account) {
 
 fn describe_unread(kind: ObjectKind, unread: &[&str]) -> Option<String> {
     match kind {
-        ObjectKind::Accounts if !unread.is_empty() => {
-            Some("the bank's accounts were changed but have no successful final read".into())
-        }
+        ObjectKind::Accounts if !unread.is_empty() => Some(
+            "the bank accounts were changed, but there was no successful final read of them".into(),
+        ),
         ObjectKind::Queues => listed(
             unread,
             "queue",
-            "was written but has no complete final drain",
-            "were written but have no complete final drain",
+            "was written to, but its final drain did not complete",
+            "were written to, but their final drains did not complete",
         ),
         _ => listed(
             unread,
@@ -161,10 +161,13 @@ pub(super) fn enter_nodes(run: &Run<'_>, account: &mut Account) {
     excused.extend(lists.flatten().filter_map(Json::as_str));
     let nodes = header.nodes.iter().map(String::as_str);
     let silent: Vec<&str> = nodes.filter(|node| !excused.contains(node)).collect();
-    let one = "is alive but answered no final read";
-    if let Some(message) = listed(&silent, "node", one, "are alive but answered no final read") {
+    let one = "is running but did not respond to any final read";
+    if let Some(message) =
+        listed(&silent, "node", one, "are running but did not respond to any final read")
+    {
         let remedy = format!(
-            "if only a leader serves, add `leader` to the cluster file; else {SLOW_RECOVERY}"
+            "if only the leader serves requests, add `leader` to the cluster file; otherwise \
+             {SLOW_RECOVERY}"
         );
         account.lacks(message, remedy);
     }

@@ -46,19 +46,26 @@ pub(super) fn enter(run: &Run<'_>, account: &mut Account) {
         Some((message, began_ns)) if changes.iter().all(|change_ns| *change_ns < began_ns) => {
             account.lacks(
                 message,
-                "measure the failover with `squall doctor FILE` and set `takes_over` to it; remove `takes_over` if the store does not fail over",
+                "measure the failover time with `squall doctor FILE` and set `takes_over` to it; \
+                 remove `takes_over` if the store does not fail over",
             );
         }
         _ if !changes.is_empty() => {}
         _ if claims.iter().all(|(_, claim)| !claim.leads) => account.leaves_untested(
-            "no failover was tested: no node ever claimed to lead",
-            "check `leader` in the cluster file",
+            "no failover was tested: no node ever reported being the leader",
+            "check the `leader` setting in the cluster file",
         ),
         _ => account.leaves_untested(
             "no failover was tested: the leader never changed",
             match (takes_over_ns, watch.value["described"].as_bool()) {
-                (None, Some(true)) => "set `takes_over` in the cluster file, so that faults last longer than a failover",
-                _ => "a kill, pause or partition of the leader must last longer than a failover (`--faults`, `--time`)",
+                (None, Some(true)) => {
+                    "set `takes_over` (the failover time) in the cluster file, so that faults \
+                     last long enough to cause a failover"
+                }
+                _ => {
+                    "to cause a failover, the leader must be killed, paused or partitioned for \
+                     longer than a failover takes; adjust `--faults` and `--time`"
+                }
             },
         ),
     }
@@ -142,7 +149,8 @@ fn forces_failover(
         nodes.len() == 2 && effects.is_empty() && own.down.len() + own.paused.len() == 1;
     effects.push(own);
     let message = format!(
-        "no failover happened: {} took the leader {leader} away for {}, and `takes_over` is {}",
+        "no failover happened, although {} made the leader {leader} unavailable for {} and the \
+         failover time (`takes_over`) is {}",
         injection.name(),
         seconds(lasted_ns),
         seconds(takes_over_ns)

@@ -33,18 +33,20 @@ pub(super) fn enter_writes(run: &Run<'_>, account: &mut Account) {
     }
     if acknowledged.count() == 0 {
         account.lacks(
-            format!("the store accepts no writes: none of {n_attempts} was acknowledged"),
+            format!("the store accepts no writes: none of {n_attempts} attempts was acknowledged"),
             "see the clients' errors with `squall check RUN --numbers`, and test the clients with `squall doctor FILE`",
         );
     } else if let (Some(healed_ns), Some(0)) = (healed_ns, account.writes_after_last_heal) {
         match writes.filter(|write| write.invoked_ns >= healed_ns).count() {
             0 => account.lacks(
-                "no write was attempted after the last heal, so the store may no longer accept writes",
+                "no write was attempted after the last heal, so it is unknown whether the store \
+                 still accepts writes",
                 "use a higher `--rate` or a lower `--reads`",
             ),
             n_late => account.lacks(
                 format!(
-                    "the store no longer accepts writes: none of {n_late} after the last heal was acknowledged"
+                    "the store no longer accepts writes: none of {n_late} attempts after the last \
+                     heal was acknowledged"
                 ),
                 SLOW_RECOVERY,
             ),
@@ -63,13 +65,16 @@ pub(super) fn enter_operation_counts(run: &Run<'_>, account: &mut Account) {
             // More load does not help if the store fails most of what it gets.
             let is_unanswered = count * 2 < attempts.count();
             account.lacks(
-                format!("{count} conclusive operations {when}, but at least {least} are needed"),
+                format!(
+                    "too few operations returned a conclusive result {when}: {count}, but at \
+                     least {least} are needed"
+                ),
                 if is_unanswered { if_unanswered } else { MORE_LOAD },
             );
         }
     };
     let Some(first_fault_ns) = first_fault_ns(run.timeline) else {
-        return require("in all", FAILS_WITHOUT_FAULTS, &|_| true);
+        return require("in the whole run", FAILS_WITHOUT_FAULTS, &|_| true);
     };
     let is_before = |it: &Operation| it.returned_ns().unwrap_or(it.invoked_ns) <= first_fault_ns;
     require("before the first fault", FAILS_WITHOUT_FAULTS, &is_before);
@@ -79,11 +84,12 @@ pub(super) fn enter_operation_counts(run: &Run<'_>, account: &mut Account) {
         }
         Err(unhealed) => account.lacks(
             format!(
-                "the heal of {} was never verified, so nothing is proved after it",
+                "the heal of {} was never verified, so the run does not show that the store \
+                 recovers",
                 unhealed.name()
             ),
             format!(
-                "see why in the run's `squall.log`, or leave {} out of `--faults`",
+                "look for the cause in the run's `squall.log`, or remove {} from `--faults`",
                 unhealed.kind
             ),
         ),

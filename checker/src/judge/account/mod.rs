@@ -95,7 +95,9 @@ impl Account {
         if reach::unmoved_deadline(history).is_some() {
             for gap in account.gaps.iter_mut().filter(|gap| gap.remedy.ends_with(SLOW_RECOVERY)) {
                 gap.remedy =
-                    "leave the clock faults out of `--faults`; see the note on deadlines".into();
+                    "remove the clock faults from `--faults`; see the note about wall-clock \
+                     deadlines"
+                        .into();
             }
         }
         Some(account)
@@ -135,8 +137,8 @@ pub(crate) fn vacuous(rule: &str, message: &str, remedy: &str) -> RuleFinding {
 }
 
 /// The remedy for a store that did not serve in time after the faults.
-const SLOW_RECOVERY: &str = "see why in the nodes' logs; if the store is only slow to recover, \
-    set a longer `returns` in the cluster file, or `recovery_bound_ms` in a plan";
+const SLOW_RECOVERY: &str = "look for the cause in the node logs; if the store is just slow to recover, increase \
+     `returns` in the cluster file or `recovery_bound_ms` in the plan";
 
 /// `key k1, k2 and 7 more were written …`; nothing for no names.
 fn listed(names: &[&str], noun: &str, one: &str, many: &str) -> Option<String> {

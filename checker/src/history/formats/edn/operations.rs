@@ -52,7 +52,8 @@ pub(crate) fn read(source: impl BufRead, format: Format) -> Result<History, Read
                 Taken::End => {
                     let (line, column) = place;
                     let message = format!(
-                        "the file ends within the `{}` of line {line}, column {column}",
+                        "unexpected end of file: the `{}` at line {line}, column {column} is \
+                         never closed",
                         byte as char
                     );
                     return Err(reader.error(ReadErrorKind::Edn(message)));
@@ -152,7 +153,7 @@ fn feed_line(form: &Form) -> Option<String> {
 
 pub(crate) fn entry(form: Form, line: u64, column: usize, place: u64) -> Result<Entry, String> {
     let Form::Map(pairs) = form.untagged() else {
-        return Err("expected a map, `{:process 0, :type :invoke, …}`".into());
+        return Err("expected a map such as `{:process 0, :type :invoke, …}`".into());
     };
     let mut entry = Entry {
         line,
@@ -178,7 +179,7 @@ pub(crate) fn entry(form: Form, line: u64, column: usize, place: u64) -> Result<
             other => other.to_string(),
         };
         if seen.contains(&name) {
-            return Err(format!("`:{}` stands twice", shown(&name)));
+            return Err(format!("duplicate key `:{}`", shown(&name)));
         }
         match name.as_str() {
             "index" => entry.index = index(&value)?,
@@ -203,7 +204,7 @@ pub(crate) fn entry(form: Form, line: u64, column: usize, place: u64) -> Result<
     }
     for required in ["type", "process"] {
         if !seen.iter().any(|name| name == required) {
-            return Err(format!("it has no `:{required}`"));
+            return Err(format!("missing key `:{required}`"));
         }
     }
     Ok(entry)
@@ -223,10 +224,12 @@ fn whole(value: &Form) -> Cow<'_, Form> {
 fn index(value: &Form) -> Result<Option<u64>, String> {
     match &*whole(value) {
         Form::Nil => Ok(None),
-        Form::Integer(index) => {
-            u64::try_from(*index).map(Some).map_err(|_| format!("`:index` is {index}, below 0"))
+        Form::Integer(index) => u64::try_from(*index)
+            .map(Some)
+            .map_err(|_| format!("`:index` must not be negative, but is {index}")),
+        other => {
+            Err(format!("`:index` must be an integer, but is `{}`", shown(&other.to_string())))
         }
-        other => Err(format!("`:index` is `{}`, no integer", shown(&other.to_string()))),
     }
 }
 
@@ -235,9 +238,10 @@ fn time_ns(value: &Form) -> Result<Option<u64>, String> {
     match &*whole(value) {
         Form::Nil => Ok(None),
         Form::Integer(time_ns) => Ok(u64::try_from(*time_ns).ok()),
-        other => {
-            Err(format!("`:time` is `{}`, no integer of nanoseconds", shown(&other.to_string())))
-        }
+        other => Err(format!(
+            "`:time` must be an integer number of nanoseconds, but is `{}`",
+            shown(&other.to_string())
+        )),
     }
 }
 
@@ -249,7 +253,7 @@ pub(crate) fn kind(value: &Form) -> Result<EventType, String> {
         Some("fail") => Ok(EventType::Fail),
         Some("info") => Ok(EventType::Info),
         _ => Err(format!(
-            "`:type` is `{}`, none of :invoke, :ok, :fail and :info",
+            "`:type` must be :invoke, :ok, :fail or :info, but is `{}`",
             shown(&value.to_string())
         )),
     }
@@ -259,13 +263,13 @@ fn process(value: &Form) -> Result<Process, String> {
     match &*whole(value) {
         Form::Integer(number) => match u64::try_from(*number) {
             Ok(number) => Ok(Process::Client(number)),
-            Err(_) => Err(format!("`:process` is {number}, below 0")),
+            Err(_) => Err(format!("`:process` must not be negative, but is {number}")),
         },
         Form::Keyword(name) | Form::Text(name) | Form::Symbol(name) => {
             Ok(Process::Named(name.clone()))
         }
         other => Err(format!(
-            "`:process` is `{}`, neither a number nor a keyword",
+            "`:process` must be a number or a keyword, but is `{}`",
             shown(&other.to_string())
         )),
     }

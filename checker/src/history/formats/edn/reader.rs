@@ -144,7 +144,7 @@ impl<R: BufRead> Reader<R> {
                 return Ok(Item::Close);
             }
             if depth > DEPTH_MAX {
-                return Err(self.edn(format!("nested deeper than {DEPTH_MAX} levels")));
+                return Err(self.edn(format!("forms are nested more than {DEPTH_MAX} levels deep")));
             }
             if let Some(form) = self.form(byte, depth)? {
                 return Ok(Item::Form(form));
@@ -156,7 +156,9 @@ impl<R: BufRead> Reader<R> {
     fn required(&mut self, after: &str, depth: usize) -> Result<Form, ReadError> {
         match self.item(None, depth)? {
             Item::Form(form) => Ok(form),
-            Item::Close | Item::End => Err(self.edn(format!("the file ends after {after}"))),
+            Item::Close | Item::End => {
+                Err(self.edn(format!("unexpected end of file after {after}")))
+            }
         }
     }
 
@@ -168,7 +170,7 @@ impl<R: BufRead> Reader<R> {
             b'(' => Form::List(self.items(byte, b')', depth)?),
             b'{' => Form::Map(self.pairs(depth)?),
             b']' | b')' | b'}' => {
-                return Err(self.edn(format!("`{}` closes nothing", byte as char)));
+                return Err(self.edn(format!("unmatched `{}`", byte as char)));
             }
             b'"' => {
                 self.bump(byte)?;
@@ -203,7 +205,8 @@ impl<R: BufRead> Reader<R> {
                     let (line, column) = place;
                     let opener = opener as char;
                     return Err(self.edn(format!(
-                        "the file ends within the `{opener}` of line {line}, column {column}"
+                        "unexpected end of file: the `{opener}` at line {line}, column {column} \
+                         is never closed"
                     )));
                 }
             }
@@ -226,7 +229,7 @@ impl<R: BufRead> Reader<R> {
     /// What follows a `#`.
     fn dispatch(&mut self, place: (u64, usize), depth: usize) -> Result<Option<Form>, ReadError> {
         let Some(byte) = self.peek()? else {
-            return Err(self.edn("the file ends after `#`"));
+            return Err(self.edn("unexpected end of file after `#`"));
         };
         Ok(Some(match byte {
             b'{' => Form::Set(self.items(byte, b'}', depth)?),
@@ -266,7 +269,9 @@ impl<R: BufRead> Reader<R> {
             _ => {
                 let tag = self.token()?;
                 if !tag.starts_with(|first: char| first.is_alphabetic()) {
-                    return Err(self.edn_at(place, format!("`#{}` is no tag", shown(&tag))));
+                    return Err(
+                        self.edn_at(place, format!("`#{}` is not a valid tag", shown(&tag)))
+                    );
                 }
                 Form::Tagged(tag, Box::new(self.required("a tag", depth + 1)?))
             }
@@ -278,7 +283,7 @@ impl<R: BufRead> Reader<R> {
         let namespace = self.token()?;
         let namespace = namespace.trim_start_matches(':');
         if self.skip_blank()? != Some(b'{') {
-            return Err(self.edn_at(place, "a namespace stands before no map"));
+            return Err(self.edn_at(place, "a `#:namespace` prefix must be followed by a map"));
         }
         let mut pairs = self.pairs(depth)?;
         for (key, _) in &mut pairs {

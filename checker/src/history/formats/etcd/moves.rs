@@ -305,17 +305,22 @@ impl Counts {
     /// What the user should know of what was left out.
     pub(super) fn notes(&self) -> Vec<String> {
         let said = [
-            (self.failed_reads, "reads failed and say nothing"),
+            (self.failed_reads, "reads failed, so they were not checked"),
             (
                 self.old_reads,
-                "reads asked for an old revision, which says nothing about the present",
+                "reads requested an old revision, so they were not checked against the current \
+                 state",
             ),
             (
                 self.keys_only,
-                "reads asked for keys without values: judged is only which keys were missing",
+                "reads requested keys without values, so only the absence of keys was checked for \
+                 them",
             ),
-            (self.refused, "transactions found their condition unmet, which is not judged"),
-            (self.leases, "leases were revoked: when their keys went away is not judged"),
+            (self.refused, "transactions failed their condition; these failures were not checked"),
+            (
+                self.leases,
+                "leases were revoked; the time at which their keys disappeared was not checked",
+            ),
         ];
         let said = said.iter().filter(|(count, _)| *count > 0);
         said.map(|(count, what)| format!("{count} {what}")).collect()

@@ -143,7 +143,7 @@ fn differing(history: &History) -> Option<String> {
                 if are_counters && number.is_some_and(|number| number.parse::<i64>().is_ok()) {
                     let line = operation.complete_line().unwrap_or_default();
                     found.get_or_insert_with(|| {
-                        format!("the client returns text for numbers: line {line} has {item}")
+                        format!("the client returns numbers as strings: line {line} has {item}")
                     });
                 }
                 if let Some(other) = other {
@@ -170,13 +170,13 @@ fn are_counters(history: &History) -> bool {
 
 /// What the user is told of a value that was written, and returned in another spelling.
 pub(crate) fn told(written: &str, line: u64, item: &str) -> String {
-    let both = format!("{written} was written, and line {line} has");
+    let both = format!("{written} was written, but line {line} has");
     match item.strip_suffix(".0\"") {
-        Some(_) => format!("{both} {}: perhaps another value", &item[1..item.len() - 1]),
+        Some(_) => format!("{both} {}, which may be a different value", &item[1..item.len() - 1]),
         None if item.starts_with('"') => {
-            format!("the client returns text for numbers: {both} {item}")
+            format!("the client returns numbers as strings: {both} {item}")
         }
-        None => format!("the client returns numbers for text: {both} {item}"),
+        None => format!("the client returns strings as numbers: {both} {item}"),
     }
 }
 

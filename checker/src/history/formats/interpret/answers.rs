@@ -47,11 +47,13 @@ pub(super) fn understand(history: &mut History) {
             "cas" => of_cas(history, &operation, observed, no, &booleans),
             "acquire" | "release" | "enqueue" if observed == no => Answer::Refused,
             "add" | "remove" | "inc" | "dec" | "increment" | "decrement" if observed == no => {
-                Answer::Open("it may have been refused, or have found nothing to change")
+                Answer::Open(
+                    "either the store rejected the operation, or there was nothing to change",
+                )
             }
             // Some scripts answer 1 and 0, and locks with fencing return a number too.
             "acquire" | "release" if observed.integer() == Some(0) => {
-                Answer::Open("it may be a refusal, or a number of the lock's")
+                Answer::Open("the result could be a rejection or a fencing token")
             }
             _ => Answer::Done,
         };
@@ -73,7 +75,10 @@ pub(super) fn doubt(history: &mut History, place: usize, operation: &mut Operati
     let f = history.function(operation);
     let line = operation.complete_line().unwrap_or_default();
     let returned = operation.observed().map(|observed| history.value(observed)).unwrap_or_default();
-    let reason = format!("`{f}` on line {line} returned {}: {why}", visible(&returned, 40));
+    let reason = format!(
+        "`{f}` on line {line} returned {}, so its outcome is unknown: {why}",
+        visible(&returned, 40)
+    );
     history.doubts.push(Doubt { place, reason });
     operation.outcome = Outcome::Unknown;
     operation.returned_ns = NEVER_NS;
@@ -111,15 +116,15 @@ fn of_cas(
             }
         }
         _ if is_boolean => {
-            Answer::Open("it may say whether the value was replaced, or be a value of the register")
+            Answer::Open("the result could be a success flag or a value of the register")
         }
         // The value before, which is what it expected.
         observed if observed == expected => Answer::Done,
         observed if observed == new => {
-            Answer::Open("it may be the value that it wrote, or the value that it found")
+            Answer::Open("the result could be the newly written value or the previous value")
         }
         _ if text.starts_with(['[', '{']) || is_acknowledgement(&text) => Answer::Done,
-        _ => Answer::Open("it may be the value that it found, or a number of the store's"),
+        _ => Answer::Open("the result could be the previous value or a store-specific number"),
     }
 }
 

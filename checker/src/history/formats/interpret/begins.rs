@@ -18,7 +18,7 @@ use crate::sorting::LightSort as _;
 /// What differs where no option can decide.
 const ANY_ORDER: &str = "operations in any order";
 const LINES: &str = "operations in the order of the lines";
-const AT_ONCE: &str = "clients that do several things at once";
+const AT_ONCE: &str = "clients with several operations in flight";
 
 /// Adds the stricter reading, or takes the one that the user names.
 pub(in crate::history::formats) fn add_turns(

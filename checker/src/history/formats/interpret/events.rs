@@ -89,12 +89,14 @@ fn replaced(
     let (line, json) =
         event_values(feeds).find(|(_, json)| replacement(json).as_ref() != Some(json))?;
     let meaning = replacement(&json).map_or_else(
-        || "which may stand for several values".to_owned(),
-        |other| format!("perhaps for {}", visible(&other, SHOWN_CHARS_MAX)),
+        || "which could match several written values".to_owned(),
+        |other| format!("which may mean {}", visible(&other, SHOWN_CHARS_MAX)),
     );
     let json = visible(&json, SHOWN_CHARS_MAX);
-    let note =
-        format!("events spell values otherwise than writes: line {line} has {json}, {meaning}");
+    let note = format!(
+        "change feed events encode values differently from writes: line {line} has {json}, \
+             {meaning}"
+    );
     let mut feeds = feeds.clone();
     feeds.replace_values(replacement);
     Some(Respelled { feeds, note, is_likelier })

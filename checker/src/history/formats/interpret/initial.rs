@@ -100,11 +100,11 @@ pub(super) fn apply(history: &mut History, given: Given<'_>) -> Result<Option<St
     let n_dropped = begin_with(history, &initial, nulls)?;
     Ok((n_dropped > 0 && told.is_some()).then(|| {
         let reads = if n_dropped == 1 {
-            "1 read of nil says"
+            "1 read of nil was"
         } else {
-            &*format!("{n_dropped} reads of nil say")
+            &*format!("{n_dropped} reads of nil were")
         };
-        format!("{reads} nothing: in this format nil is also the answer of a read that saw nothing")
+        format!("{reads} ignored: this format also records nil for a read that returned no result")
     }))
 }
 
@@ -149,7 +149,7 @@ pub fn with_count(history: &History, first: i64) -> Option<History> {
     });
     let additions: Vec<Operation> = additions.collect();
     for addition in &additions {
-        history.process_names.insert(addition.process, "(at first)".into());
+        history.process_names.insert(addition.process, "(initial value)".into());
     }
     insert(&mut history, additions);
     Some(history)
@@ -294,7 +294,8 @@ fn check(history: &History, initial: &str) -> Result<(), ReadError> {
     let refused = |message: String| Err(at_line(1, ReadErrorKind::Meaning(message)));
     if let Some(other) = history.functions.iter().find(|name| !OF_REGISTERS.contains(name)) {
         return refused(format!(
-            "`--init` says what registers hold before any write, and this history has `{}`, which is no operation of a register",
+            "`--init` sets the initial value of registers, but this history contains `{}`, which \
+             is not a register operation",
             crate::escape::visible(other, 40)
         ));
     }
@@ -303,7 +304,9 @@ fn check(history: &History, initial: &str) -> Result<(), ReadError> {
         && !Appended::of(history).leaves_a_register(history)
     {
         return refused(
-            "`--init` says what registers hold before any write, and here every key is appended to, which begins empty".to_owned(),
+            "`--init` sets the initial value of registers, but every key in this history is \
+             appended to, and such keys always start empty"
+                .to_owned(),
         );
     }
     Ok(())

@@ -93,11 +93,15 @@ impl Tuples {
     pub(super) fn note(self, format: Format) -> Option<String> {
         let note = match self {
             Tuples::Yes | Tuples::Likely => {
-                "guessed that values are tuples `[key value]`, so keys are judged one by one; `--independent no` if they are not"
+                "assuming that values are `[key value]` tuples, so each key is checked \
+                 independently; pass `--independent no` if they are not"
             }
-            Tuples::Names => "the values of `acquire` and `release` may name locks or their owners",
+            Tuples::Names => {
+                "the values of `acquire` and `release` could be either lock names or lock owners"
+            }
             Tuples::No if format == Format::Edn => {
-                "guessed that values are no tuples `[key value]`, so all operations act on one object; `--independent yes` if they are"
+                "assuming that values are not `[key value]` tuples, so all operations act on one \
+                 object; pass `--independent yes` if they are tuples"
             }
             Tuples::No => return None,
         };
@@ -183,13 +187,15 @@ fn triple(history: &History, value: ValueId) -> Option<[String; 3]> {
 pub(super) fn split(history: &mut History, format: Format) -> Result<(), ReadError> {
     let mut keys = Keys { format, known: FxHashMap::default() };
     if history.operations.iter().any(|operation| operation.key.is_some()) {
-        let message = "the operations name their keys beside their values, so the values are no tuples; leave out `--independent yes`";
+        let message = "the operations have a separate key field, so their values are not `[key value]` \
+             tuples; remove `--independent yes`";
         return Err(at_line(1, ReadErrorKind::Meaning(message.into())));
     }
     for place in 0..history.operations.len() {
         let mut operation = history.operations[place];
         let no_tuple = |line: u64| {
-            let message = "its value is no tuple `[key value]`; `--independent no` if the values are no tuples";
+            let message = "the value is not a `[key value]` tuple; pass `--independent no` if the values in \
+                 this history are not tuples";
             at_line(line, ReadErrorKind::Operation(message.into()))
         };
         let is_of_lock = is_of_lock(history, &operation);

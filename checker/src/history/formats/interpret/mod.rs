@@ -94,12 +94,11 @@ impl Interpretations {
 
     /// What of the file is not checked, one sentence each.
     pub(crate) fn omissions(&self) -> Vec<String> {
-        let fields = (!self.ignored_fields.is_empty()).then(|| {
-            format!("fields of unknown meaning were ignored: {}", listed(&self.ignored_fields))
-        });
+        let fields = (!self.ignored_fields.is_empty())
+            .then(|| format!("unrecognized fields were ignored: {}", listed(&self.ignored_fields)));
         let functions = self.dropped_functions.iter().map(|(name, count)| {
             let operations = if *count == 1 { "operation was" } else { "operations were" };
-            format!("{count} {} {operations} left out, as `--fields` asks", listed(&[name]))
+            format!("{count} {} {operations} skipped, as specified by `--fields`", listed(&[name]))
         });
         fields.into_iter().chain(functions).collect()
     }
@@ -231,7 +230,7 @@ fn understood(
     }
     if keys::take_versions_away(&mut history) {
         notes.push(
-            "guessed that values are pairs `[version value]`; the versions are not judged".into(),
+            "assuming that values are `[version value]` pairs; the versions are not checked".into(),
         );
     }
     transactions::recognise_transfers(&mut history, given.options.fields.model());
@@ -292,7 +291,8 @@ fn check_functions(history: &History) -> Result<(), ReadError> {
     let is_unnamed = |operation: &&Operation| matches!(operation.f, Function::Other(name) if name.index() == unnamed);
     match history.operations.iter().find(is_unnamed) {
         Some(operation) => {
-            let message = "it has no `f`, which says what it does: `read`, `write`";
+            let message = "missing field `f`, which gives the operation's function, such as `read` or \
+                 `write`";
             Err(at_line(operation.invoke_line(), ReadErrorKind::Operation(message.into())))
         }
         None => Ok(()),
@@ -307,7 +307,7 @@ fn check_values(history: &mut History) -> Result<(), ReadError> {
         match operation.f {
             Function::Read => operation.argument = ValueId::NULL,
             Function::Cas if history.values.pair(operation.argument).is_none() => {
-                let message = "the value of a `cas` is a pair, `[expected new]`";
+                let message = "the value of a `cas` must be a pair, `[expected new]`";
                 return Err(at_line(
                     operation.invoke_line(),
                     ReadErrorKind::Operation(message.into()),
@@ -337,7 +337,7 @@ fn check_values(history: &mut History) -> Result<(), ReadError> {
                             history,
                             place,
                             &mut operation,
-                            "it is not the value that it was to write",
+                            "the result differs from the value being written",
                         );
                     }
                     _ => operation.observed = operation.argument,

@@ -41,13 +41,15 @@ pub(super) fn possible(
     let refused = |message: &str| Err(at_line(1, ReadErrorKind::Meaning(message.into())));
     match (&history.moments, asked) {
         (Moments::Counted, Some(Order::Time)) => {
-            refused("`--order time` needs times, and this history has none")
+            refused("`--order time` needs timestamps, but this history has none")
         }
-        (_, Some(Order::Time)) if times_go_backwards_within_a_process(history) => {
-            refused("`--order time` cannot be: some process ends an operation before it begins it")
-        }
+        (_, Some(Order::Time)) if times_go_backwards_within_a_process(history) => refused(
+            "cannot use `--order time`: by the timestamps, a process completes an operation \
+                 before invoking it",
+        ),
         (_, Some(Order::Lines)) if has_one_line_per_operation(history) => refused(
-            "`--order lines` needs a line for each begin and each end, and this history has one line for both",
+            "`--order lines` needs separate lines for invocation and completion, but this history \
+             has one line per operation",
         ),
         (_, Some(order)) => Ok(vec![Some(order)]),
         // Read by its lines.

@@ -44,7 +44,7 @@ pub(super) fn with_possible_key(
         return Ok((read, notes));
     }
     let (mut read, mut notes) = interpretations(history, given, all)?;
-    notes.push(format!("`{shown}` may name the objects that operations act on"));
+    notes.push(format!("the field `{shown}` may be the key of the operations"));
     let Ok((whole, _)) = interpretations(whole, given, all) else { return Ok((read, notes)) };
     let flagged = |role: &str, reading: &mut Interpretation| {
         let part = others.iter().filter(|_| role == "key").map(|name| format!("key={name}"));

@@ -42,7 +42,7 @@ fn explore(
     let (Some(items), Some(raw)) = (given.question.take(), spare) else { return readings };
     if depth == QUESTIONS_MAX {
         let message = format!(
-            "too many fields are ambiguous; type `{}`",
+            "too many fields are ambiguous; to specify their meaning, type `{}`",
             typed.option_with([items[0].clone()])
         );
         return Err(super::at_line(1, crate::history::error::ReadErrorKind::Meaning(message)));

@@ -374,7 +374,8 @@ fn without_layers(
             }
         });
         if is_unclear {
-            let why = "more than one part of it may be the value; record the value alone";
+            let why =
+                "several parts of the result could be the value; record only the value itself";
             doubt(&mut out, place, &mut operation, why);
         } else if is_changed {
             change(&mut out, objects, &mut operation, side, &inner);
@@ -389,18 +390,20 @@ fn sentence(operation: &Operation, side: Side, value: &str, without: &str) -> St
     match side {
         Side::Read if value == without => {
             let line = operation.complete_line().unwrap_or_default();
-            format!("reads return more than what was written: line {line} has {value}")
+            format!("reads return extra data around the written value: line {line} has {value}")
         }
         Side::Read => {
             let line = operation.complete_line().unwrap_or_default();
             format!(
-                "reads return more than what was written: line {line} has {value}, perhaps for {without}"
+                "reads return extra data around the written value: line {line} has {value}, which \
+                 may mean {without}"
             )
         }
         Side::Written => {
             let line = operation.invoke_line();
             format!(
-                "reads return less than what was written: line {line} has {value}, perhaps for {without}"
+                "reads return only part of the written value: line {line} writes {value}, which \
+                 may mean {without}"
             )
         }
     }

@@ -111,16 +111,16 @@ pub(super) fn entry(
     };
     let mut next = |what: &str| match reader.item(None, 0)? {
         Item::Form(form) => Ok(form),
-        Item::Close | Item::End => {
-            Err(reader.error(ReadErrorKind::Operation(format!("the line ends before its {what}"))))
-        }
+        Item::Close | Item::End => Err(reader.error(ReadErrorKind::Operation(format!(
+            "the line ends before the operation's {what}"
+        )))),
     };
     let (type_form, f, value) = (next("type")?, next("function")?, next("value")?);
     let kind = kind(&type_form).map_err(refused)?;
     let f = f
         .as_name()
         .ok_or_else(|| {
-            refused(format!("`{}` is no name of a function", visible(&f.to_string(), 60)))
+            refused(format!("`{}` is not a valid function name", visible(&f.to_string(), 60)))
         })?
         .into();
     // Jepsen prints the error behind the value, as it is; Porcupine's logs have it in the value's

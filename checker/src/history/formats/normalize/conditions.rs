@@ -326,12 +326,14 @@ fn unknown_tag(operation: &Operation, field: Field<'_>, is_number: bool) -> Unch
     let name = visible(field.name, SHOWN_CHARS_MAX);
     let remedy = match is_number {
         true => format!(
-            "if versions count the writes of a key from 0, add `--fields if_version={name}`"
+            "if the version is the number of writes to the key so far, add `--fields \
+             if_version={name}`"
         ),
-        false => "record the tag that each read and write returns".to_owned(),
+        false => "record the version or ETag that each read and write returns".to_owned(),
     };
     let reason = format!(
-        "`{name}` on line {} requires {}, which no operation on that key returned; {remedy}",
+        "the condition `{name}` on line {} requires {}, which no operation on that key returned; \
+         {remedy}",
         operation.invoke_line(),
         visible(field.json, SHOWN_CHARS_MAX),
     );

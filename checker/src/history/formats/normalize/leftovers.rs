@@ -72,7 +72,7 @@ pub(in crate::history::formats) fn check_given_names(
             let others = if others.is_empty() {
                 String::new()
             } else {
-                format!(", but {}", listed(&others))
+                format!("; other fields in the file: {}", listed(&others))
             };
             return Err(refusal(format!(
                 "`--fields {ours}={name}`: no line has this {what}{others}"
@@ -89,7 +89,7 @@ pub(in crate::history::formats) fn check_strictly(
     open: &Open,
 ) -> Result<(), ReadError> {
     match first_doubt(all, open) {
-        Some(doubt) => Err(refusal(format!("`--strict` refuses this file: {doubt}"))),
+        Some(doubt) => Err(refusal(format!("`--strict` rejects this file: {doubt}"))),
         None => Ok(()),
     }
 }
@@ -102,20 +102,22 @@ fn first_doubt(all: &Interpretations, open: &Open) -> Option<String> {
     if !fields.is_empty() {
         let (names, option) = (listed(&fields), ignoring(&fields));
         return Some(format!(
-            "the meaning of {names} is unknown; if the verdict cannot depend on that, type `{option}`"
+            "Squall does not recognize {names}; if such fields cannot affect the verdict, type \
+             `{option}`"
         ));
     }
     let functions: Vec<&str> = history.functions.iter().filter(|name| !is_function(name)).collect();
     if !functions.is_empty() && !given.is_verbatim() {
         let (names, option) = (listed(&functions), ignoring(&functions));
         return Some(format!(
-            "no model has {names}; write one with `--model-program`, or to leave these operations out type `{option}`"
+            "no built-in model supports {names}; supply your own model with `--model-program`, or \
+             to skip these operations, type `{option}`"
         ));
     }
     if let Some(field) = history.annotations().and_then(|annotations| annotations.unchecked.first())
     {
         return Some(format!(
-            "{}; to check without it type `{}`",
+            "{}; to ignore this field, type `{}`",
             field.reason,
             ignoring(&[&field.name])
         ));
@@ -125,20 +127,23 @@ fn first_doubt(all: &Interpretations, open: &Open) -> Option<String> {
             ["fail", "info"].map(|ours| given.option_with([format!("{ours}={word}")]));
         let word = visible(word, SHOWN_CHARS_MAX);
         return Some(format!(
-            "`{word}` may or may not mean that nothing happened; type `{unknown}` or `{failed}`"
+            "the status `{word}` could mean an unknown outcome or a definite failure; type \
+             `{unknown}` or `{failed}`"
         ));
     }
     let stray = history.marks.iter().find(|mark| mark.is_operation_of_stranger());
-    let cut = history.cut_line.map(|cut| format!("line {} is cut off", cut.line));
+    let cut = history.cut_line.map(|cut| format!("line {} is truncated", cut.line));
     let skipped = open.skipped_line.or(stray.map(|Mark { line, .. }| *line));
-    let skipped = skipped.map(|line| format!("line {line} is not a part of an operation"));
+    let skipped = skipped.map(|line| format!("line {line} is not part of any operation"));
     let doubt = history.doubts.first().map(|doubt| doubt.reason.clone());
     // Sets and counters both have `add`.
     let is_model_open = history.functions.iter().eq(["add"])
         && given.model().or(ModelChoice::declared(history)).is_none()
         && !given.is_verbatim();
-    let model =
-        is_model_open.then(|| "`add` may be of a set or of a counter; type `--model NAME`".into());
+    let model = is_model_open.then(|| {
+        "`add` could be a set or a counter operation; to choose the model, type `--model NAME`"
+            .into()
+    });
     cut.or(skipped).or(doubt).or(model).or_else(|| second_reading(all))
 }
 
@@ -156,12 +161,16 @@ fn second_reading(all: &Interpretations) -> Option<String> {
         let are_options = one.iter().chain(&two).all(|flag| flag.starts_with("--"));
         (!is_tie).then(|| match are_options {
             true => format!(
-                "it has two possible readings; type `{}` or `{}`",
+                "the history can be interpreted in two ways; to choose one, type `{}` or `{}`",
                 one.join(" "),
                 two.join(" ")
             ),
             false => {
-                format!("it has two possible readings: {}, or {}", one.join(" "), two.join(" "))
+                format!(
+                    "the history can be interpreted in two ways: {}, or {}",
+                    one.join(" "),
+                    two.join(" ")
+                )
             }
         })
     })

@@ -288,14 +288,15 @@ impl<'a> Pass<'a> {
     /// Records that a field of an operation has a meaning which no checker applies there.
     fn leave_unchecked(&mut self, operation: &Operation, field: Field<'_>, term: Term) {
         let (what, may_forbid, may_excuse) = match term {
-            Term::Ttl | Term::TtlMs | Term::Lease => ("an expiry", false, true),
+            Term::Ttl | Term::TtlMs | Term::Lease => ("an expiry time", false, true),
             Term::Transaction => ("a transaction", true, true),
-            Term::RangeEnd | Term::RangeLast | Term::Prefix => ("a range", true, true),
-            Term::Keys => ("several keys", true, true),
+            Term::RangeEnd | Term::RangeLast | Term::Prefix => ("a key range", true, true),
+            Term::Keys => ("a list of keys", true, true),
             _ => ("a condition", true, false),
         };
         let reason = format!(
-            "`{}` on line {} looks like {what}, which Squall cannot check for this `{}`",
+            "the field `{}` on line {} looks like {what}, which Squall cannot check on a `{}` \
+             operation",
             visible(field.name, SHOWN_CHARS_MAX),
             operation.invoke_line(),
             visible(self.history.function(operation), SHOWN_CHARS_MAX),

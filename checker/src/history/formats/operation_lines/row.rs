@@ -52,7 +52,8 @@ fn returned<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D
     }
     let time = number.as_u64().ok_or_else(|| {
         D::Error::custom(format!(
-            "`ret` is {number}; write nanoseconds, or null if nothing returned"
+            "`ret` is {number}, but must be a time in nanoseconds, or null if the operation never \
+             returned"
         ))
     });
     time.map(Some)

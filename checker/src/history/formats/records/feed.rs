@@ -65,7 +65,7 @@ impl FeedLine {
             members.push(format!("\"event\":{{{}}}", event.join(",")));
         }
         let time = time.filter(|time| *time != Stamp::Never).ok_or_else(|| {
-            at(line, ReadErrorKind::Row("a line of a feed needs a `time`".into()))
+            at(line, ReadErrorKind::Row("a change feed line must have a `time`".into()))
         })?;
         Ok(FeedLine { line, time, members: members.join(",") })
     }

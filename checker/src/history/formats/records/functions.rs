@@ -138,10 +138,13 @@ fn of_numbers(numbers: &[String]) -> Question {
     };
     Question {
         what: format!(
-            "operations are numbers here, {}, and only their program says what they do",
+            "the operations are identified only by numbers ({}), so their functions are unknown",
             names.join(" and ")
         ),
-        answers: vec![("0 get, 1 put, 2 append".to_owned(), numbers.iter().map(item).collect())],
+        answers: vec![(
+            "0 = get, 1 = put and 2 = append".to_owned(),
+            numbers.iter().map(item).collect(),
+        )],
     }
 }
 
@@ -166,7 +169,7 @@ fn of_vague(
             if object == "a queue" && !reads.is_empty() {
                 let ours = |name: &str| if sees_lists(name) { "drain" } else { "dequeue" };
                 items.extend(reads.iter().map(|name| format!("{}={name}", ours(name))));
-                object += ", with `--model total-queue` if reads may repeat an element,";
+                object += " (add `--model total-queue` if reads may repeat an element)";
             }
             answers.push((object, items));
         }
@@ -177,8 +180,11 @@ fn of_vague(
     }
     let is_stack =
         open.iter().any(|(name, _)| matches!(name.to_lowercase().as_str(), "push" | "pop"));
-    let stack = if is_stack { ": Squall knows queues, and no stacks" } else { "" };
-    Question { what: format!("{} may mean several things{stack}", names.join(" and ")), answers }
+    let stack = if is_stack { " (Squall has a model for queues, but none for stacks)" } else { "" };
+    Question {
+        what: format!("the meaning of {} is ambiguous{stack}", names.join(" and ")),
+        answers,
+    }
 }
 
 #[cfg(test)]

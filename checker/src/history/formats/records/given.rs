@@ -270,13 +270,13 @@ impl FieldNames {
         let mut names = FieldNames::default();
         for item in items {
             let shown = visible(item, SHOWN_CHARS_MAX);
-            let (ours, theirs) = item
-                .split_once('=')
-                .ok_or_else(|| format!("`{shown}` is not of the form `time=t_ns`"))?;
+            let (ours, theirs) = item.split_once('=').ok_or_else(|| {
+                format!("`{shown}` is not a `role=name` pair such as `time=t_ns`")
+            })?;
             let (ours, theirs) = (ours.trim(), theirs.trim());
             if theirs.is_empty() || theirs == "…" || theirs == "..." {
                 return Err(format!(
-                    "`{shown}` names nothing: write the name in the file behind `=`"
+                    "`{shown}` is incomplete: after `=`, write the name that the file uses"
                 ));
             }
             if let Some(role) = Role::typed(ours) {
@@ -289,7 +289,7 @@ impl FieldNames {
                 names.functions.push((known, theirs.to_owned()));
             } else if let Some(term) = Term::from_option(ours) {
                 if term == Term::Unit && !["ns", "us", "ms", "s"].contains(&theirs) {
-                    return Err(format!("`{shown}` is not a unit: write ns, us, ms or s"));
+                    return Err(format!("`{shown}` has an unknown time unit: use ns, us, ms or s"));
                 }
                 names.terms.push((term, theirs.to_owned()));
             } else {
@@ -297,9 +297,12 @@ impl FieldNames {
                 let hint = if swapped {
                     format!("; did you mean `{}={}`?", visible(theirs, 40), visible(ours, 40))
                 } else {
-                    "; known are time, type, process, f, key, value, index, begin, end, outcome, error, id, node, argument, result, expected, new, ignore, types, functions, and the conditions, expiry and ranges of docs/formats.md".to_owned()
+                    "; expected time, type, process, f, key, value, index, begin, end, outcome, \
+                     error, id, node, argument, result, expected, new, ignore, an event type, a \
+                     function, or one of the condition, expiry and range names in docs/formats.md"
+                        .to_owned()
                 };
-                return Err(format!("`{}` is unknown{hint}", visible(ours, SHOWN_CHARS_MAX)));
+                return Err(format!("unknown role `{}`{hint}", visible(ours, SHOWN_CHARS_MAX)));
             }
         }
         Ok(names)

@@ -81,15 +81,17 @@ pub(super) fn history(
     });
     let note = match (is_timed, has_begins) {
         (true, true) if lacks_ends => Some(
-            "the lines only say when an operation began: it may have happened at any time after, so the order in real time is not judged",
+            "the history has only invocation times, so an operation may have taken effect at any \
+             later time and real-time order is not checked",
         ),
         (true, true) => None,
-        (false, true) => Some("the operations have no time: their order is that of their lines"),
+        (false, true) => Some("the operations have no timestamps, so they are ordered by line"),
         (true, false) => Some(
-            "some lines only say when an operation ended: it may have happened at any time before, so the order in real time is not judged",
+            "some operations have only a completion time, so they may have taken effect at any \
+             earlier time and real-time order is not checked",
         ),
         (false, false) => Some(
-            "no line says when an operation began or ended, so the order in real time is not judged",
+            "the history has no invocation or completion times, so real-time order is not checked",
         ),
     };
     note.into_iter().for_each(|note| findings.note(note));
@@ -132,7 +134,7 @@ fn times(
     findings: &Findings,
 ) -> Result<Vec<[u64; 2]>, ReadError> {
     if !is_timed && !all.feed_lines.is_empty() && !all.steps.is_empty() {
-        let message = "a change feed can be compared only with operations that have times";
+        let message = "a change feed can be checked only against operations that have timestamps";
         return Err(at(1, ReadErrorKind::Meaning(message.into())));
     }
     if !is_timed && all.feed_lines.is_empty() {
@@ -151,7 +153,8 @@ fn times(
         })
     };
     if stamps().any(|stamp| is_date(&stamp)) && numbers().next().is_some() {
-        let message = "some times are numbers and some are dates; write all of them in one way";
+        let message =
+            "some timestamps are numbers and others are dates; use one format for all of them";
         return Err(at(1, ReadErrorKind::Meaning(message.into())));
     }
     let scale = Scale::of(layout.clock(), numbers());
@@ -171,7 +174,7 @@ fn times(
             Some(Stamp::Never) => Some(Some(u64::MAX)),
             None => Some(None),
         };
-        let past = || at(line, ReadErrorKind::Row("its time is too large".into()));
+        let past = || at(line, ReadErrorKind::Row("the timestamp is too large".into()));
         let (begin, end) = (ns(time).ok_or_else(past)?, ns(end).ok_or_else(past)?);
         // A line without a time stands where it stands.
         let begin_ns = begin.unwrap_or(if all.are_whole { 0 } else { latest_ns });
@@ -227,7 +230,9 @@ fn joined(
             (_, None) if !beginners.contains(&step.process) => {}
             (_, None) => {
                 let who = all.names.get(step.process as usize).map_or_else(String::new, shown);
-                let message = format!("it ends an operation, and process {who} has none open");
+                let message = format!(
+                    "this line completes an operation, but process {who} has no pending invocation"
+                );
                 return Err(at(step.line, ReadErrorKind::Operation(message)));
             }
         }
@@ -243,14 +248,20 @@ fn nameless(step: &Step) -> u32 {
 fn two_open(all: &Steps<'_>, step: &Step, line: u64) -> ReadError {
     let what = match all.names.get(step.process as usize) {
         Some(name) => {
-            format!("process {} begins an operation while that of line {line} is open", shown(name))
+            format!(
+                "process {} invokes an operation while its operation from line {line} is still \
+                 pending",
+                shown(name)
+            )
         }
         None => format!(
-            "it begins while the operation of line {line} is open, and no field names a process"
+            "this operation starts while the operation from line {line} is still pending, and no \
+             field identifies the process"
         ),
     };
     let item = if step.process == NONE { "process=…" } else { "id=…" };
-    let answers = vec![("a field that tells the two apart".to_owned(), vec![item.to_owned()])];
+    let answers =
+        vec![("a field that distinguishes the two operations".to_owned(), vec![item.to_owned()])];
     Question { what, answers }.asked(Some(step.line), all.given)
 }
 

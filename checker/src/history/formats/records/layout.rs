@@ -48,7 +48,7 @@ impl Layout {
         if let Some((role, theirs)) = given.fields.iter().find(is_missing) {
             let all: Vec<String> = names.iter().map(|name| shown(name)).collect();
             let what = format!(
-                "`--fields {}={theirs}`: no line has this field, but {}",
+                "`--fields {}={theirs}`: no line has this field; the file has the fields {}",
                 role.word(),
                 all.join(", ")
             );
@@ -190,12 +190,12 @@ impl Layout {
             self.fields.push((Role::Duration, name));
             return Ok(());
         }
-        let unit = format!("a duration in the unit of {}", shown(begin));
+        let unit = format!("a duration in the same unit as {}", shown(begin));
         Err(Question {
             what: format!("{} looks like {}", shown(&name), Role::Duration.description()),
             answers: vec![
                 (unit, vec![format!("duration={name}")]),
-                ("a field that means nothing".to_owned(), vec![format!("ignore={name}")]),
+                ("a field that should be ignored".to_owned(), vec![format!("ignore={name}")]),
             ],
         })
     }
@@ -236,7 +236,10 @@ impl Layout {
                 let answer = |name: &str| (String::new(), vec![item(name)]);
                 let mut answers = vec![answer(&first), answer(&name)];
                 if role == Role::Key {
-                    answers.push(("both together".to_owned(), vec![item(&first), item(&name)]));
+                    answers.push((
+                        "a key made of both fields".to_owned(),
+                        vec![item(&first), item(&name)],
+                    ));
                 }
                 return Err(Question {
                     what: format!(
@@ -318,22 +321,26 @@ impl Layout {
             .map(|(role, name)| format!("{} looks like {}", shown(name), role.description()));
         let begins = proposal.words.iter().map(|(ours, word)| {
             let what = match *ours {
-                "invoke" => "the begin of an operation",
+                "invoke" => "an invocation",
                 "info" => "an unknown outcome",
-                _ => "a success",
+                _ => "a successful completion",
             };
-            format!("{} like {what}", shown(word))
+            format!("{} looks like {what}", shown(word))
         });
         let mut what = looks.chain(begins).collect::<Vec<_>>().join(", ");
         if lacks_function && proposal.field(Role::F).is_none() {
             items.push("f=…".to_owned());
             let also = if what.is_empty() { "" } else { "; " };
-            what += &format!("{also}no field says what an operation does, of {}", listed(sample));
+            what += &format!(
+                "{also}none of the fields {} gives the operation's function (such as read or \
+                 write)",
+                listed(sample)
+            );
         }
         if lacks_value {
             items.push("value=…".to_owned());
             let also = if what.is_empty() { "" } else { "; " };
-            what += &format!("{also}no field says what is written, of {}", listed(sample));
+            what += &format!("{also}none of the fields {} gives the written value", listed(sample));
         }
         let mut answers = vec![(String::new(), items)];
         // Without a type or a value nothing can be read.
@@ -344,8 +351,8 @@ impl Layout {
         if !lacks_function && has_value && is_optional {
             let ignored = proposal.fields.iter().map(|(_, name)| format!("ignore={name}"));
             let purpose = match proposal.fields.len() {
-                1 => "a field that means nothing",
-                _ => "fields that mean nothing",
+                1 => "a field that should be ignored",
+                _ => "fields that should be ignored",
             };
             answers.push((purpose.to_owned(), ignored.collect()));
         }

@@ -301,7 +301,7 @@ pub(super) fn read(
     let functions = functions_of(&sample.records, &layout, given)
         .map_err(|question| question.asked(None, given))?;
     if sample.writing == Writing::Calls {
-        findings.note("read as transactions, `r(key,value,session,transaction)`");
+        findings.note("read as transactions in the form `r(key,value,session,transaction)`");
     }
     let is_table = matches!(sample.writing, Writing::Table(_) | Writing::Logfmt);
     let doubts = doubts::doubts(&layout, given, &sample.records);

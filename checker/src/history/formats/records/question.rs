@@ -23,7 +23,7 @@ impl Question {
         let answers = self.answers.into_iter().map(|(purpose, items)| {
             let mut all = given.typed();
             all.extend(items);
-            let purpose = if purpose.is_empty() { purpose } else { format!("for {purpose} ") };
+            let purpose = if purpose.is_empty() { purpose } else { format!("for {purpose}, ") };
             format!("{purpose}type `{}`", option(&all))
         });
         let answers: Vec<String> = answers.collect();

@@ -81,7 +81,7 @@ impl Writing {
                     Ok(())
                 }
                 None => {
-                    let message = "expected names with values, `time=1 op=write value=5`";
+                    let message = "expected `name=value` pairs such as `time=1 op=write value=5`";
                     Err(at(line, ReadErrorKind::Row(message.into())))
                 }
             }),
@@ -148,7 +148,10 @@ fn forms(
         match reader.item(closer, 0)? {
             Item::Form(form) => {
                 let record = Record::of_edn(form, line).ok_or_else(|| {
-                    at(line, ReadErrorKind::Operation("expected a map, `{:process 0, …}`".into()))
+                    at(
+                        line,
+                        ReadErrorKind::Operation("expected a map such as `{:process 0, …}`".into()),
+                    )
                 })?;
                 take(record)?;
             }

@@ -238,7 +238,9 @@ impl<'a> Steps<'a> {
         self.findings.note(match count {
             1 => format!("line {first} is not an operation and was ignored"),
             _ => {
-                format!("{count} lines, from line {first} on, are not operations and were ignored")
+                format!(
+                    "{count} lines are not operations and were ignored; the first is line {first}"
+                )
             }
         });
     }
@@ -269,14 +271,15 @@ impl<'a> Steps<'a> {
             if given.is_none() && is_vague(&word) {
                 self.findings.open(|open| open.vague_status = Some(word.clone()));
                 self.findings.note(format!(
-                    "`{word}` in {} was read as an unknown outcome; if it means that nothing happened, type `{}`",
+                    "`{word}` in {} was treated as an unknown outcome; if it means that the \
+                     operation definitely failed, type `{}`",
                     shown(self.layout.name(role)),
                     self.given.option_with([format!("fail={word}")])
                 ));
             }
             given.or_else(|| Stage::of(&word)).map(Some).ok_or_else(|| {
                 let what = format!(
-                    "{} is {}, which may be the begin or the end of an operation",
+                    "{} is {}, which could mean either an invocation or a completion",
                     shown(self.layout.name(role)),
                     shown(&word)
                 );
@@ -284,8 +287,8 @@ impl<'a> Steps<'a> {
                     (purpose.to_owned(), vec![format!("{ours}={word}")])
                 };
                 let answers = vec![
-                    answer("invoke", "a begin"),
-                    answer("ok", "a success"),
+                    answer("invoke", "an invocation"),
+                    answer("ok", "a successful completion"),
                     answer("info", "an unknown outcome"),
                 ];
                 Question { what, answers }.asked(Some(self.line), self.given)
@@ -320,7 +323,8 @@ impl<'a> Steps<'a> {
             None => Err(at(
                 self.line,
                 ReadErrorKind::Row(format!(
-                    "{} is {}, which is not a time; write a number, or a date like `2026-01-31T12:00:00.5Z`",
+                    "{} is {}, which is not a timestamp; use a number, or a date like \
+                     `2026-01-31T12:00:00.5Z`",
                     shown(self.layout.name(role)),
                     shown(value)
                 )),
@@ -351,7 +355,8 @@ impl<'a> Steps<'a> {
         let begin = self.time(record, Role::Begin)?.unwrap_or(Stamp::Never);
         let span = self.time(record, Role::Duration)?.unwrap_or(Stamp::Never);
         begin.plus(span, unit_ns(self.layout.clock())).ok_or_else(|| {
-            let what = "the unit of its begin or of its duration is unknown; end the name of the field with it, as in `took_ms`";
+            let what = "the unit of the start time or of the duration is unknown; add the unit to the \
+                 field name, as in `took_ms`";
             at(self.line, ReadErrorKind::Row(what.into()))
         })
     }

@@ -71,7 +71,7 @@ impl Table {
         }
         if cells.len() != self.names.len() {
             return Err(format!(
-                "the row has {} cells, and the table has {} columns",
+                "the row has {} cells, but the table has {} columns",
                 cells.len(),
                 self.names.len()
             ));

@@ -56,7 +56,7 @@ pub(super) fn decoded<'a>(mut text: Text<'a>, findings: &Findings) -> io::Result
                 ended: false,
             })
         } else if let Some(order) = utf16_order(head) {
-            findings.note("the file is UTF-16 and was read as such");
+            findings.note("the file was decoded as UTF-16");
             Box::new(Utf16::new(text.into_source(), order))
         } else {
             break;
@@ -86,8 +86,8 @@ impl<S: Read> Read for ReturnsOnly<S> {
 
 fn expands_too_much(factor: u64) -> io::Error {
     io::Error::other(format!(
-        "the gzip file unpacks to more than {factor} times its size, as endless blank lines or \
-         comments do; if it is a history, type `gzip -dc FILE | squall check -`"
+        "the gzip file expands to more than {factor} times its size, which suggests endless blank \
+         lines or comments; if it really is a history, type `gzip -dc FILE | squall check -`"
     ))
 }
 
@@ -130,13 +130,13 @@ impl<S: io::BufRead> Read for Unpacked<S> {
         match self.source.read(into) {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
                 self.ended = true;
-                self.findings.note("the gzip file was cut, and its end is missing");
+                self.findings.note("the gzip file is truncated");
                 Ok(0)
             }
             Err(error)
                 if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::InvalidData) =>
             {
-                Err(io::Error::new(error.kind(), format!("the gzip file is damaged: {error}")))
+                Err(io::Error::new(error.kind(), format!("the gzip file is corrupt: {error}")))
             }
             Ok(count) => {
                 // UTF-16 has a zero beside each blank.
@@ -145,7 +145,7 @@ impl<S: io::BufRead> Read for Unpacked<S> {
                 self.blank_bytes = if is_blank { self.blank_bytes + count } else { 0 };
                 if self.blank_bytes > BLANK_BYTES_MAX {
                     return Err(io::Error::other(format!(
-                        "the gzip file unpacks to more than {} MiB of white space in a row",
+                        "the gzip file contains more than {} MiB of consecutive whitespace",
                         BLANK_BYTES_MAX >> 20
                     )));
                 }

@@ -123,9 +123,9 @@ impl<S: Read> Forms<S> {
         let rest = &self.input[self.whole..];
         let mut reader = Reader::new(rest, 1);
         match reader.item(None, 0) {
-            Ok(Item::End) if self.closer.is_some() => self.findings.note(
-                "the file ends without its closing bracket: it was cut, and its end is missing",
-            ),
+            Ok(Item::End) if self.closer.is_some() => {
+                self.findings.note("the file is truncated: its closing bracket is missing")
+            }
             // It wanted more than there is. A form that holds a second operation lost its own end
             // long before.
             Err(_)

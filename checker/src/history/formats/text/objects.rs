@@ -249,7 +249,8 @@ impl<S: Read> Objects<S> {
             Line::Prefixed(bytes) => {
                 if !self.is_log {
                     self.findings.note(format!(
-                        "line {} begins with `{}` before its `{{`: what stands before the objects was left out",
+                        "line {} has the prefix `{}` before its `{{`; such prefixes were ignored \
+                         on all lines",
                         self.line,
                         visible(String::from_utf8_lossy(&rest[..bytes]).trim(), SHOWN_CHARS_MAX)
                     ));
@@ -263,7 +264,7 @@ impl<S: Read> Objects<S> {
             }
             Line::OfLog | Line::Broken if !self.is_line_start => {
                 let shown = visible(&String::from_utf8_lossy(&rest[..length]), SHOWN_CHARS_MAX);
-                self.refuse(format!("`{shown}` follows it"));
+                self.refuse(format!("unexpected `{shown}` after the JSON object"));
             }
             Line::OfLog | Line::Broken => {
                 let line = rest[..length].to_vec();
@@ -359,19 +360,19 @@ impl<S: Read> Objects<S> {
     fn finish(&mut self) {
         self.out.pad(self.line);
         if std::mem::take(&mut self.out.has_moved) {
-            self.findings
-                .note("several operations stand on one line: line numbers count them as if each had its own");
+            self.findings.note(
+                "some lines contain several operations; reported line numbers count each \
+                     operation as a separate line",
+            );
         }
         if self.in_array {
             self.in_array = false;
-            self.findings.note("the array has no end: the file was cut, and its end is missing");
+            self.findings.note("the file is truncated: its JSON array is never closed");
         }
         if self.passed_over > 0 {
             let lines = if self.passed_over == 1 { "line" } else { "lines" };
-            self.findings.note(format!(
-                "{} {lines} of the log without an object were ignored",
-                self.passed_over
-            ));
+            self.findings
+                .note(format!("ignored {} log {lines} without a JSON object", self.passed_over));
             self.passed_over = 0;
         }
     }

@@ -32,7 +32,10 @@ impl Text<'_> {
         let (Some((name, list)), None) = (lists.next(), lists.next()) else {
             return Text::peek(Box::new(io::Cursor::new(all)));
         };
-        findings.note(format!("the operations stand in `{}`", visible(name, SHOWN_CHARS_MAX)));
+        findings.note(format!(
+            "the operations were read from the field `{}`",
+            visible(name, SHOWN_CHARS_MAX)
+        ));
         // The lines keep their numbers.
         let begin = list.get().as_ptr() as usize - all.as_ptr() as usize;
         let mut text = vec![b'\n'; memchr::memchr_iter(b'\n', &all[..begin]).count()];

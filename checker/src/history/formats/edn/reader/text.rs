@@ -17,7 +17,7 @@ impl<R: BufRead> Reader<R> {
                 b'"' => {
                     self.bump(byte)?;
                     return String::from_utf8(bytes)
-                        .map_err(|_| self.edn_at(place, "this string is not UTF-8"));
+                        .map_err(|_| self.edn_at(place, "this string is not valid UTF-8"));
                 }
                 b'\\' => {
                     self.bump(byte)?;
@@ -43,7 +43,7 @@ impl<R: BufRead> Reader<R> {
             self.bump(byte)?;
             if byte == b'"' && !escaped {
                 return String::from_utf8(bytes)
-                    .map_err(|_| self.edn_at(place, "this regular expression is not UTF-8"));
+                    .map_err(|_| self.edn_at(place, "this regular expression is not valid UTF-8"));
             }
             escaped = byte == b'\\' && !escaped;
             bytes.push(byte);
@@ -51,7 +51,9 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn unclosed(&self, (line, column): (u64, usize)) -> ReadError {
-        self.edn(format!("the file ends within the string of line {line}, column {column}"))
+        self.edn(format!(
+            "unexpected end of file: the string at line {line}, column {column} is never closed"
+        ))
     }
 
     /// What stands after a backslash in a string.
@@ -73,7 +75,7 @@ impl<R: BufRead> Reader<R> {
             b'u' => return self.utf16(),
             _ => {
                 return Err(self.edn(format!(
-                    "`\\{}` is no escape of a string",
+                    "`\\{}` is not a valid escape sequence",
                     shown(&(byte as char).to_string())
                 )));
             }
@@ -94,7 +96,7 @@ impl<R: BufRead> Reader<R> {
         }
         char::from_u32(code)
             .filter(|_| code <= 0o377)
-            .ok_or_else(|| self.edn("an octal escape past 377"))
+            .ok_or_else(|| self.edn("an octal escape must not be greater than 377"))
     }
 
     /// `XXXX` after `\u`, and the `\uXXXX` after it if it takes two for one character.
@@ -107,9 +109,7 @@ impl<R: BufRead> Reader<R> {
             match self.peek()? {
                 Some(byte) if byte == expected => self.bump(byte)?,
                 _ => {
-                    return Err(
-                        self.edn("half a character: `\\u` of a surrogate without its other half")
-                    );
+                    return Err(self.edn("a `\\u` escape is an unpaired UTF-16 surrogate"));
                 }
             }
         }
@@ -117,7 +117,7 @@ impl<R: BufRead> Reader<R> {
         let halves = [first as u16, second as u16];
         match char::decode_utf16(halves).next() {
             Some(Ok(character)) => Ok(character),
-            _ => Err(self.edn("half a character: `\\u` of a surrogate without its other half")),
+            _ => Err(self.edn("a `\\u` escape is an unpaired UTF-16 surrogate")),
         }
     }
 
@@ -126,7 +126,7 @@ impl<R: BufRead> Reader<R> {
         for _ in 0..4 {
             let digit = self.peek()?.and_then(|byte| Some((byte, (byte as char).to_digit(16)?)));
             let Some((byte, digit)) = digit else {
-                return Err(self.edn("`\\u` takes four hexadecimal digits"));
+                return Err(self.edn("`\\u` must be followed by four hexadecimal digits"));
             };
             self.bump(byte)?;
             code = code * 16 + digit;
@@ -146,7 +146,7 @@ impl<R: BufRead> Reader<R> {
             bytes.push(byte);
         }
         let name = String::from_utf8(bytes)
-            .map_err(|_| self.edn_at(place, "this character is not UTF-8"))?;
+            .map_err(|_| self.edn_at(place, "this character is not valid UTF-8"))?;
         let mut characters = name.chars();
         if let (Some(character), None) = (characters.next(), characters.next()) {
             return Ok(character);
@@ -166,6 +166,8 @@ impl<R: BufRead> Reader<R> {
                 _ => None,
             },
         };
-        character.ok_or_else(|| self.edn_at(place, format!("`\\{}` is no character", shown(&name))))
+        character.ok_or_else(|| {
+            self.edn_at(place, format!("`\\{}` is not a valid character literal", shown(&name)))
+        })
     }
 }

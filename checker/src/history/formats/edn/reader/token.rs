@@ -26,7 +26,7 @@ impl<R: BufRead> Reader<R> {
             self.step_over(length);
             self.left -= length;
         }
-        String::from_utf8(bytes).map_err(|_| self.edn_at(place, "this is not UTF-8"))
+        String::from_utf8(bytes).map_err(|_| self.edn_at(place, "this token is not valid UTF-8"))
     }
 
     /// A number, keyword or symbol.
@@ -45,9 +45,10 @@ impl<R: BufRead> Reader<R> {
             "false" => Form::Bool(false),
             "" | ":" => {
                 let byte = self.peek()?.map_or(':', |byte| byte as char);
-                return Err(
-                    self.edn_at(place, format!("`{}` begins nothing", shown(&byte.to_string())))
-                );
+                return Err(self.edn_at(
+                    place,
+                    format!("unexpected character `{}`", shown(&byte.to_string())),
+                ));
             }
             _ if token.starts_with(':') => {
                 let mut name = token;

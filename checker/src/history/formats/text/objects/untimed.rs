@@ -32,7 +32,7 @@ impl Untimed {
         }
         let order = if fields.index.is_some() { "`index`" } else { "lines" };
         findings
-            .note(format!("the operations have no `time`: their order is that of their {order}"));
+            .note(format!("the operations have no `time`, so they are ordered by their {order}"));
         findings.without_times();
         Some(Untimed { next_ns: 0, last_index: None })
     }
@@ -48,14 +48,17 @@ impl Untimed {
         };
         if fields.time.is_some() {
             return Err(
-                "it has a `time`, and the first one has none; give all of them one, or none".into(),
+                "this event has a `time`, but the first event does not; add `time` to all events \
+                 or remove it from all"
+                    .into(),
             );
         }
         if let (Some(last), Some(index)) = (self.last_index, fields.index)
             && index <= last
         {
             return Err(format!(
-                "its `index` is {index}, after {last}; sort the file first: `jq -sc 'sort_by(.index)[]' FILE`"
+                "`index` {index} is out of order after {last}; sort the file first: `jq -sc \
+                 'sort_by(.index)[]' FILE`"
             ));
         }
         self.last_index = fields.index;
