@@ -23,6 +23,6 @@ pub(crate) fn keep_awake() -> Option<OwnedFd> {
             Ok(device)
         },
     );
-    held.inspect_err(|error| tracing::debug!(%error, "idle CPUs may sleep: packets and writes take some 20 us longer"))
+    held.inspect_err(|error| tracing::debug!(%error, "cannot keep idle CPUs awake; packets and disk writes may take about 20 us longer"))
         .ok()
 }

@@ -21,7 +21,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The kernel answered a netlink request with an error.
-    #[error("kernel refused to {what}: {source}{}", text.as_deref().map(|text| format!(" ({text})")).unwrap_or_default())]
+    #[error("the kernel refused to {what}: {source}{}", text.as_deref().map(|text| format!(" ({text})")).unwrap_or_default())]
     Refused {
         /// What was asked, as the end of a sentence.
         what: String,

@@ -21,7 +21,7 @@ use crate::{Error, Result};
 /// If the kernel refuses (no CAP_SYS_ADMIN here), or /proc is not mounted.
 pub fn new_namespace() -> Result<OwnedFd> {
     on_a_thread(|| {
-        unshare(CloneFlags::CLONE_NEWNET).map_err(Error::system("make a network namespace"))?;
+        unshare(CloneFlags::CLONE_NEWNET).map_err(Error::system("create a network namespace"))?;
         own_namespace()
     })
 }
@@ -50,7 +50,7 @@ pub fn own_namespace() -> Result<OwnedFd> {
 /// # Errors
 /// If the file cannot be created or mounts are refused.
 pub fn bind(namespace: impl AsFd, path: &Path) -> Result<()> {
-    let fail = || format!("bind a network namespace to {}", path.display());
+    let fail = || format!("bind-mount a network namespace on {}", path.display());
     File::create(path).map_err(Error::system(fail()))?;
     let source = format!("/proc/self/fd/{}", namespace.as_fd().as_raw_fd());
     mount(Some(source.as_str()), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)

@@ -59,7 +59,7 @@ impl FromStr for NetworkKind {
         [NetworkKind::Kernel, NetworkKind::Switch]
             .into_iter()
             .find(|kind| kind.name() == text)
-            .ok_or_else(|| format!("`{text}` is not a network; write kernel or switch"))
+            .ok_or_else(|| format!("unknown network `{text}`; use kernel or switch"))
     }
 }
 
@@ -187,7 +187,7 @@ impl KernelNetwork {
 
     fn address(&self, id: &str) -> Result<Ipv4Addr> {
         let found = self.addresses.get(id).copied();
-        found.ok_or_else(|| Error::Unusable(format!("no node is called `{id}`")))
+        found.ok_or_else(|| Error::Unusable(format!("unknown node `{id}`")))
     }
 
     fn name(&self, address: Ipv4Addr) -> Option<&String> {
@@ -216,7 +216,7 @@ impl Network for KernelNetwork {
             Some(abilities) => abilities.refuses(quality)?,
             None => "it can only cut links".to_owned(),
         };
-        Some(format!("the network `kernel` cannot do this to link {pair}: {why}"))
+        Some(format!("the `kernel` network cannot apply this fault to link {pair}: {why}"))
     }
 
     fn apply(&self, links: &BTreeMap<Pair, Quality>) -> Result<Applied> {
@@ -258,7 +258,7 @@ mod tests {
         }
         assert_eq!(
             "netem".parse::<NetworkKind>().unwrap_err(),
-            "`netem` is not a network; write kernel or switch"
+            "unknown network `netem`; use kernel or switch"
         );
     }
 }

@@ -240,7 +240,7 @@ impl Prober {
     fn places(&self, (from, to): &(String, String)) -> Result<(usize, usize)> {
         let place = |id: &String| {
             let found = self.ends.iter().position(|end| end.id == *id);
-            found.ok_or_else(|| Error::Unusable(format!("no node is called `{id}`")))
+            found.ok_or_else(|| Error::Unusable(format!("unknown node `{id}`")))
         };
         Ok((place(from)?, place(to)?))
     }

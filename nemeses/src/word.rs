@@ -35,7 +35,7 @@ impl<'de, T: Tagged> Visitor<'de> for WordOrTable<T> {
     type Value = T;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("a word, or a table with one field")
+        formatter.write_str("a string, or a table with exactly one field")
     }
 
     fn visit_str<E: de::Error>(self, word: &str) -> Result<T, E> {
@@ -69,5 +69,5 @@ pub(crate) fn also_words(schema: &mut Schema) {
         (inner["type"] == "object" && inner.get("required").is_none()).then(|| word.to_owned())
     };
     let words: Vec<String> = ways.iter().filter_map(alone).collect();
-    ways.push(json!({"description": "Each word alone stands for its default settings.", "type": "string", "enum": words}));
+    ways.push(json!({"description": "A name on its own selects that option with its default settings.", "type": "string", "enum": words}));
 }

@@ -19,7 +19,10 @@ pub(crate) struct Draws {
 impl Draws {
     /// The draws of `client` for `concern`, which is part of the key: at most 24 bytes of ASCII.
     pub(crate) fn new(seed: u64, concern: &str, client: u32) -> Draws {
-        assert!(concern.len() <= 24, "`{concern}` does not fit into the key beside the seed");
+        assert!(
+            concern.len() <= 24,
+            "the generator name `{concern}` is too long to combine with the seed"
+        );
         let mut key = [0u8; 32];
         key[..8].copy_from_slice(&seed.to_le_bytes());
         key[8..8 + concern.len()].copy_from_slice(concern.as_bytes());

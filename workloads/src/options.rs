@@ -103,34 +103,40 @@ impl Options {
             (
                 !(CLIENTS_PER_KEY_MIN..=CLIENTS_MAX).contains(&clients),
                 format!(
-                    "`clients` is {clients}: a key needs {CLIENTS_PER_KEY_MIN} to {CLIENTS_MAX} clients"
+                    "`clients` is {clients}; it must be from {CLIENTS_PER_KEY_MIN} to \
+                     {CLIENTS_MAX}"
                 ),
             ),
             (
                 !shared.contains(&clients_per_key),
                 format!(
-                    "`clients_per_key` is {clients_per_key}: below {CLIENTS_PER_KEY_MIN} no operations overlap, \
-                     above {most} writes hide each other's loss"
+                    "`clients_per_key` is {clients_per_key}; it must be from \
+                     {CLIENTS_PER_KEY_MIN} to {most}: with fewer clients no operations are \
+                     concurrent, and with more, overwrites hide lost writes"
                 ),
             ),
             (
                 !(1..=1_000).contains(&keys_at_once),
-                format!("`keys_at_once` is {keys_at_once}: it must be 1 to 1000"),
+                format!("`keys_at_once` is {keys_at_once}; it must be from 1 to 1000"),
             ),
             (
                 !(1..=1_000_000_000).contains(&ops_per_key),
-                format!("`ops_per_key` is {ops_per_key}: it must be 1 to 1000000000"),
+                format!("`ops_per_key` is {ops_per_key}; it must be from 1 to 1000000000"),
             ),
             (
                 rate > 1_000_000_000,
-                format!("`rate` is {rate}: at most 1000000000 operations per second"),
+                format!("`rate` is {rate}; it must be at most 1000000000 operations per second"),
             ),
-            (reads_percent > 100, format!("`reads_percent` is {reads_percent}: at most 100")),
-            (cas_percent > 100, format!("`cas_percent` is {cas_percent}: at most 100")),
+            (
+                reads_percent > 100,
+                format!("`reads_percent` is {reads_percent}; it must be at most 100"),
+            ),
+            (cas_percent > 100, format!("`cas_percent` is {cas_percent}; it must be at most 100")),
             (
                 cas_percent.saturating_add(deletes_percent) > 100,
                 format!(
-                    "`cas_percent` is {cas_percent} and `deletes_percent` is {deletes_percent}: at most 100 together"
+                    "`cas_percent` is {cas_percent} and `deletes_percent` is {deletes_percent}; \
+                     their sum must be at most 100"
                 ),
             ),
         ];

@@ -110,7 +110,7 @@ impl Request {
         match self {
             Request::Operation(operation) => Ok(operation),
             Request::Transaction(_) => {
-                Err(ErrorNote::new("unsupported", "the store has no transactions"))
+                Err(ErrorNote::new("unsupported", "the store does not support transactions"))
             }
         }
     }

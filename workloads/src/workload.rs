@@ -25,18 +25,22 @@ pub struct WorkloadInfo {
 pub const WORKLOADS: &[WorkloadInfo] = &[
     WorkloadInfo {
         name: "register",
-        about: "reads, writes and compare-and-sets of single keys; each written value is unique, and clients move on to new keys",
-        model: "register, each key separately (linearizability is local: Herlihy and Wing 1990, theorem 1)",
+        about: "reads, writes and compare-and-sets on single keys; every written value is unique, \
+             and clients regularly switch to fresh keys",
+        model: "linearizable register, one key at a time (linearizability is a local property: \
+             Herlihy and Wing 1990, theorem 1)",
     },
     WorkloadInfo {
         name: "counter",
-        about: "increments and reads of counters; shows whether retries happen at most, at least or exactly once (--retry)",
-        model: "counter, each key separately",
+        about: "increments and reads of counters; shows whether a retried operation is applied at \
+             most once, at least once or exactly once (see --retry)",
+        model: "counter, one key at a time",
     },
     WorkloadInfo {
         name: "set",
-        about: "adds unique elements to sets and reads whole sets; later reads must contain each acknowledged element",
-        model: "set, each key separately",
+        about: "adds unique elements to sets and reads whole sets; every acknowledged element must \
+             appear in all later reads",
+        model: "set, one key at a time",
     },
 ];
 
@@ -127,13 +131,14 @@ impl Workload {
         options.validate()?;
         if kind != Kind::Register && options.deletes_percent > 0 {
             return Err(format!(
-                "`deletes_percent` is {}: only the workload `register` has deletes",
+                "`deletes_percent` is {}, but only the `register` workload has deletes",
                 options.deletes_percent
             ));
         }
         if kind != Kind::Register && options.cas_percent > 0 {
             return Err(format!(
-                "`cas_percent` is {}: only the workload `register` has compare-and-sets",
+                "`cas_percent` is {}, but only the `register` workload has compare-and-set \
+                 operations",
                 options.cas_percent
             ));
         }
@@ -147,7 +152,10 @@ impl Workload {
     /// If there are more than 100.
     pub fn with_lasting_keys(self, keys: u32) -> Result<Workload, String> {
         if keys > LASTING_KEYS_MAX {
-            return Err(format!("{keys} lasting keys: at most {LASTING_KEYS_MAX}"));
+            return Err(format!(
+                "the workload would keep {keys} keys in use for the whole run; the maximum is \
+                 {LASTING_KEYS_MAX}"
+            ));
         }
         Ok(Workload { lasting: Lasting { keys, lives: self.kind.lasting_lives() }, ..self })
     }

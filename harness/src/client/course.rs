@@ -107,7 +107,12 @@ pub(crate) struct Course {
 impl Course {
     /// A client that has done nothing.
     pub(crate) fn new(seat: Seat, retry: Retry, patience_ns: u64, seed: u64) -> Course {
-        assert!(seat.number < seat.of, "seat {} of {}", seat.number, seat.of);
+        assert!(
+            seat.number < seat.of,
+            "client index {} is out of range for {} clients",
+            seat.number,
+            seat.of
+        );
         Course {
             seat,
             process: u64::from(seat.number),
@@ -208,7 +213,7 @@ impl Course {
                 return;
             }
             Outcome::Unknown(note) => {
-                tracing::debug!(%request, %note, "an operation has no known outcome");
+                tracing::debug!(%request, %note, "the outcome of an operation is unknown");
                 self.report.unknown += 1;
             }
         }

@@ -40,7 +40,7 @@ impl Clocks {
     pub fn create(nodes: &[String], seed: u64) -> Result<Clocks> {
         squall_nemeses::clock::supported()?;
         let folder = Path::new(FOLDER);
-        std::fs::create_dir_all(folder).with_context(|| format!("create {FOLDER}"))?;
+        std::fs::create_dir_all(folder).with_context(|| format!("cannot create {FOLDER}"))?;
         let mut pages = LiteMap::new();
         for node in nodes {
             pages.insert(node.clone(), Page::create(&folder.join(node))?);
@@ -77,7 +77,7 @@ impl Clocks {
     /// If its page cannot be written.
     pub fn set(&self, node: &str, skew: &Skew) -> Result<Set> {
         let mut pages = self.pages();
-        let page = pages.get_mut(node).context("faults name nodes that there are")?;
+        let page = pages.get_mut(node).context("a fault targets a node that does not exist")?;
         Ok(page.set(skew)?)
     }
 

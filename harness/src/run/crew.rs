@@ -118,7 +118,7 @@ impl Crew {
         for (place, (name, trial)) in (1..).zip(trials.collect::<Vec<_>>()) {
             if let Err(why) = trial.await.unwrap_or_else(|panic| Err(panic.into())) {
                 let left = LeftOut { workload: name.into(), reason: format!("{why:#}") };
-                stdout::note(&format!("left out the workload {name}: {}", left.reason));
+                stdout::note(&format!("skipped the workload {name}: {}", left.reason));
                 self.history.tell(LEFT_OUT_WORKLOAD.into(), codec::value(&left));
                 left_out.insert(place);
             }
@@ -170,7 +170,7 @@ impl Crew {
             match client.await {
                 Ok(report) => all.add(report),
                 Err(panic) => {
-                    self.switch.stop(Stop::HarnessError(format!("a client's task: {panic}")))
+                    self.switch.stop(Stop::HarnessError(format!("a client task panicked: {panic}")))
                 }
             }
         }

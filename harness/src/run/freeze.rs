@@ -59,7 +59,7 @@ pub(super) async fn save_statuses(cluster: &Arc<Cluster>, folder: &RunFolder) {
                     "incarnation": status.incarnation, "figures": status.figures,
                 }),
                 Ok(Err(error)) => json!({"answered": false, "reason": format!("{error:#}")}),
-                Err(_) => json!({"answered": false, "reason": format!("no answer within {} ms", STATUS_BOUND.as_millis())}),
+                Err(_) => json!({"answered": false, "reason": format!("no response within {} ms", STATUS_BOUND.as_millis())}),
             };
             let target = cluster.target(&member.id);
             let status = json!({
@@ -104,7 +104,7 @@ pub(super) async fn freeze_all(
                 frozen.push(node);
             }
             // It ended by itself this moment, which its watcher records.
-            Err(error) => warn!(%error, node = node.node, "not frozen"),
+            Err(error) => warn!(%error, node = node.node, "cannot freeze the node"),
         }
     }
     frozen.light_sort_by(|one, other| one.node.cmp(&other.node));

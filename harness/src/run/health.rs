@@ -48,7 +48,9 @@ pub(super) fn check(cluster: &Arc<Cluster>, network: &Arc<Network>) -> Option<Jo
             let (network, nodes) = (Arc::clone(&network), now.clone());
             match tasks::blocking(move || network.serve(&nodes)).await {
                 Ok(Ok(())) => serving = now,
-                Ok(Err(error)) => tracing::warn!(%error, "the balancer keeps its nodes"),
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "cannot update the load balancer's backends; keeping the previous ones")
+                }
                 Err(_) => return,
             }
         }

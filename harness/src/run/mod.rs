@@ -78,11 +78,12 @@ const DISK_PAUSE: Duration = Duration::from_millis(200);
 /// When the harness cannot do its work; what it recorded until then stays.
 pub fn inside(folder: &Path, orders: &Orders) -> Result<i32> {
     let provided = orders.provided.as_deref().map(codec::from_json::<Provided>).transpose();
-    let provided = provided.context("read what the outside provides")?.unwrap_or_default();
+    let provided =
+        provided.context("cannot read the settings passed to the sandbox")?.unwrap_or_default();
     let folder = RunFolder::at(folder);
-    let text = codec::read_file(folder.plan()).context("read the plan")?;
+    let text = codec::read_file(folder.plan()).context("cannot read the plan")?;
     let mut plan =
-        Plan::from_json(&text).map_err(|error| anyhow!(error)).context("read the plan")?;
+        Plan::from_json(&text).map_err(|error| anyhow!(error)).context("cannot read the plan")?;
     plan.leave_out(&provided.left_out);
     let program = named_program(&folder)?;
     let system: Arc<dyn System> = plan.open_program(program.as_ref())?.into();
@@ -91,19 +92,21 @@ pub fn inside(folder: &Path, orders: &Orders) -> Result<i32> {
         binaries.extend(upgrade.open(&plan)?.old.binaries());
     }
     enter::settle(folder.root(), &with_surroundings(binaries), &provided.folders())
-        .context("close the sandbox's file tree")?;
+        .context("cannot isolate the sandbox's file system")?;
     crate::log::to_file(&folder.log())?;
     let star =
         Star::build(&plan.node_names(), plan.network_kind(), plan.topology.as_ref(), plan.overlay)
-            .context("build the sandbox's network")?;
+            .context("cannot set up the sandbox's network")?;
     if plan.system.settings().is_described() {
         let hosts = star.nodes.iter().map(|node| (&*node.id, node.address));
-        user::name_users_and_hosts(hosts).context("name users and hosts")?;
+        user::name_users_and_hosts(hosts)
+            .context("cannot set up user and host names in the sandbox")?;
     }
     // From here on there are threads, and this thread and all it starts are in the clients'
     // namespace.
     let switch = StopSwitch::new();
-    lifeline::listen(switch.clone()).context("listen to the outside")?;
+    lifeline::listen(switch.clone())
+        .context("cannot listen for messages from the parent process")?;
     let network = Arc::new(Network::open(&star, &folder, &plan, &provided)?);
     let disks = match &provided.no_disks {
         None => open_disks(&plan, &folder)?,
@@ -113,7 +116,7 @@ pub fn inside(folder: &Path, orders: &Orders) -> Result<i32> {
         .worker_threads(2)
         .enable_all()
         .build()
-        .context("start the runtime")?;
+        .context("cannot start the async runtime")?;
     let done = runtime.block_on(record(
         plan,
         system,
@@ -134,7 +137,7 @@ pub fn inside(folder: &Path, orders: &Orders) -> Result<i32> {
 
 /// The program that the user named for this run.
 fn named_program(folder: &RunFolder) -> Result<Option<Program>> {
-    stored::read(&folder.program(), PROGRAM_FORMAT).context("read the name of the program")
+    stored::read(&folder.program(), PROGRAM_FORMAT).context("cannot read the name of the program")
 }
 
 /// Records the whole run, whatever happens, and the reason of its end.
@@ -159,7 +162,7 @@ async fn record(
         }
         _ => (Recorder::create(&folder.history(), &header, clock.clone()), None),
     };
-    let recorder = recorder.context("create the history")?;
+    let recorder = recorder.context("cannot create the history file")?;
     let history = recorder.handle();
     if plan.pcap {
         network.capture(&folder, &clock)?;
@@ -171,18 +174,19 @@ async fn record(
             OnlineCheck::start(tapped, lanes, history.clone(), switch.clone())
         })
         .transpose()
-        .context("start the online check")?;
+        .context("cannot start the online checker")?;
     let traces = online_traces(&plan, &folder).filter(|_| hold_ms.is_some());
     let trace_watch = traces
         .map(|traces| TraceWatch::start(traces, history.clone(), switch.clone()))
         .transpose()
-        .context("start the trace watch")?;
+        .context("cannot start the online checker for node traces")?;
     watch_disk(&folder, switch.clone());
-    let stall = StallMeter::start(history.clone()).context("start the stall meter")?;
+    let stall = StallMeter::start(history.clone())
+        .context("cannot start the thread that detects stalls of the harness")?;
     let clocks = match plan.moves_clocks() {
         true => Some(
             Clocks::create(&plan.node_names(), plan.seed)
-                .context("make clocks that can be moved")?,
+                .context("cannot set up adjustable clocks for the nodes")?,
         ),
         false => None,
     };
@@ -204,7 +208,10 @@ async fn record(
     if let SystemPlan::ClusterFile(settings) = &plan.system
         && let Some(log) = &settings.cluster.log
     {
-        let rules = log.open().map_err(|why| anyhow!(why)).context("read `[log]`")?;
+        let rules = log
+            .open()
+            .map_err(|why| anyhow!(why))
+            .context("cannot read the `[log]` table of the cluster file")?;
         let alarm = hold_ms.map(|_| alarm(history.clone(), switch.clone()));
         cluster.listen_for(rules, settings.cluster.setup.is_none(), alarm);
     }
@@ -222,12 +229,14 @@ async fn record(
         }
     }
     if plan.holds_packets() {
-        held_packet::watch(&network, &events).context("have packets held")?;
+        held_packet::watch(&network, &events).context("cannot set up packet triggers")?;
     }
     watch_for(cluster.failure(), switch.clone(), Stop::HarnessError);
-    let workload =
-        plan.open_workload().map_err(|error| anyhow!(error)).context("set up the workload")?;
-    let clients = ClientThread::start().context("start the clients' thread")?;
+    let workload = plan
+        .open_workload()
+        .map_err(|error| anyhow!(error))
+        .context("cannot set up the workload")?;
+    let clients = ClientThread::start().context("cannot start the client thread")?;
     let crew = Crew {
         plan,
         workload,
@@ -267,7 +276,7 @@ async fn record(
         Err(Stop::Interrupted) => (EndReason::Interrupted, None),
         Err(Stop::Violation(what)) => (EndReason::Violation, Some(what)),
         Err(Stop::RecordingFailed(why)) => {
-            (EndReason::HarnessError, Some(format!("the history cannot be written: {why}")))
+            (EndReason::HarnessError, Some(format!("cannot write the history file: {why}")))
         }
         Err(Stop::HarnessError(why)) => (EndReason::HarnessError, Some(why)),
     };
@@ -279,8 +288,9 @@ async fn record(
     }
     info!(?reason, ?detail, "end");
     history.finding(Finding::End { reason, detail });
-    let recorded = tasks::blocking(move || recorder.close()).await.context("close the history")?;
-    recorded.context("write the history")?;
+    let recorded =
+        tasks::blocking(move || recorder.close()).await.context("cannot close the history file")?;
+    recorded.context("cannot write the history file")?;
     Ok(())
 }
 
@@ -317,8 +327,8 @@ fn open_disks(plan: &Plan, folder: &RunFolder) -> Result<Option<Disks>> {
         .into_iter()
         .map(|node| (node.clone(), folder.disk(&node), folder.node(&node).data()))
         .collect();
-    let disks =
-        Disks::open(&nodes, Path::new("/run"), plan.disk_rules).context("open the nodes' disks")?;
+    let disks = Disks::open(&nodes, Path::new("/run"), plan.disk_rules)
+        .context("cannot open the nodes' disks")?;
     Ok(Some(disks))
 }
 
@@ -342,6 +352,6 @@ fn watch_disk(folder: &RunFolder, switch: StopSwitch) {
         while !crate::run::cluster::is_full(&root) {
             tokio::time::sleep(DISK_PAUSE).await;
         }
-        switch.stop(Stop::RecordingFailed("the disk of the run folder is full".into()));
+        switch.stop(Stop::RecordingFailed("the disk that holds the run directory is full".into()));
     });
 }

@@ -125,7 +125,10 @@ impl Watcher {
             match line {
                 TappedLine::Transaction { line, time_ns } => match transactions.take(&line) {
                     None => {
-                        return self.give_up("it knows transactions of reads, writes and appends");
+                        return self.give_up(
+                            "it supports only transactions that consist of reads, writes and \
+                             appends",
+                        );
                     }
                     Some(None) => {}
                     Some(Some(violation)) => return self.report_transactions(&violation, time_ns),
@@ -151,7 +154,7 @@ impl Watcher {
             }
         }
         if self.tapped.fell_behind() {
-            self.give_up("it fell behind the recorder");
+            self.give_up("it could not keep up with the rate of operations");
         }
     }
 
@@ -166,7 +169,8 @@ impl Watcher {
         let Some(said_ns) = said_ns else { return };
         let key = violation.key.as_deref().unwrap_or_default();
         self.switch.stop(Stop::Violation(format!(
-            "key `{}` is not linearizable, seen online {} ms after the operation that made it certain",
+            "key `{}` is not linearizable (detected online, {} ms after the operation that proved \
+             it)",
             visible(key, KEY_CHARS_MAX),
             said_ns.saturating_sub(violation.completed_ns).div_ceil(1_000_000)
         )));
@@ -181,7 +185,7 @@ impl Watcher {
         });
         if said.is_some() {
             self.switch.stop(Stop::Violation(format!(
-                "{} is broken: {}, seen online",
+                "{} is violated: {} (detected online)",
                 violation.level.title(),
                 violation.anomaly
             )));
@@ -189,9 +193,10 @@ impl Watcher {
     }
 
     fn give_up(&self, why: &str) {
-        tracing::warn!(why, "online check stopped");
+        tracing::warn!(why, "the online checker stopped");
         crate::report::stdout::note(&format!(
-            "online check stopped: {why}; the whole history is judged at the end"
+            "the online checker stopped: {why}; the full history will be checked at the end of \
+             the run"
         ));
         self.say(Finding::NotCheckedOnline { key: None, reason: why.to_owned() });
     }

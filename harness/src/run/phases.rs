@@ -95,7 +95,9 @@ impl Run {
         let activity = Activity::new(self.crew.plan.workload.clients());
         let serving = self.members_serving_clients();
         let mut feeds = Feeds::start(&self.crew.plan, &self.folder, &serving, &self.crew.history)
-            .map_err(|error| Stop::HarnessError(format!("change feeds: {error:#}")))?;
+            .map_err(|error| {
+            Stop::HarnessError(format!("cannot start the change feeds: {error:#}"))
+        })?;
         self.crew.unless_stopped(feeds.open()).await?;
         let leaders = self.watch_leaders();
         let load = self.start_load(&activity);
@@ -186,7 +188,7 @@ impl Run {
                     && let Err(error) =
                         stored::write(&folder.node(&node).serving(), SERVING, &serving)
                 {
-                    tracing::warn!(%error, node, "cannot note which program serves");
+                    tracing::warn!(%error, node, "cannot record which program the nodes run");
                 }
             })
             .await
@@ -211,7 +213,8 @@ impl Run {
         let hold = self.hold.unwrap_or_default();
         if hold.is_zero() {
             stdout::note(&format!(
-                "{why}; all nodes are frozen; the run folder has their status, logs and data"
+                "{why}; all nodes are frozen, and their status, logs and data are in the run \
+                 directory"
             ));
             return;
         }
@@ -254,7 +257,7 @@ impl Run {
             return Err(Stop::HarnessError(why));
         }
         if !is_complete {
-            return Err(Stop::HarnessError("a node exited before all were ready".into()));
+            return Err(Stop::HarnessError("a node exited before all nodes were ready".into()));
         }
         // Whoever examines clients wants each of them new.
         let clients = if self.examine { 0 } else { self.crew.plan.workload.clients() };
@@ -280,8 +283,9 @@ impl Run {
         let examined = self.crew.clients.spawn(examination).await;
         let found = examined.map_err(|panic| Stop::HarnessError(panic.to_string()))?;
         let text = codec::pretty(&found);
-        std::fs::write(self.folder.examination(), text)
-            .map_err(|error| Stop::HarnessError(format!("write what was found: {error}")))
+        std::fs::write(self.folder.examination(), text).map_err(|error| {
+            Stop::HarnessError(format!("cannot write the results of the client self-test: {error}"))
+        })
     }
 
     fn start_load(&self, activity: &Arc<Activity>) -> Load {

@@ -131,11 +131,9 @@ impl Recorder {
         let writer = self.writer.take()?;
         self.handle.push(Entry::Close);
         writer.thread().unpark();
-        Some(
-            writer
-                .join()
-                .unwrap_or_else(|_| Err(io::Error::other("the recorder's writer panicked"))),
-        )
+        Some(writer.join().unwrap_or_else(|_| {
+            Err(io::Error::other("the thread that writes the history panicked"))
+        }))
     }
 }
 

@@ -54,7 +54,7 @@ impl Flows {
 
     /// Forgets every flow.
     pub(super) fn flush(&mut self) -> Result<()> {
-        self.netlink.request("flush the flow table", message(DELETE, 0)).map(drop)
+        self.netlink.request("flush the conntrack table", message(DELETE, 0)).map(drop)
     }
 
     /// Makes these flows, as if somebody used them; one that stands already is as good, and so is
@@ -77,8 +77,11 @@ impl Flows {
                 .nest(PROTOCOL_STATE, |info| {
                     info.nest(STATE_TCP, |tcp| tcp.attribute(TCP_STATE, &[ESTABLISHED]))
                 });
-            let is_made =
-                self.unless(nix::errno::Errno::EEXIST, "occupy a port of the balancer", request)?;
+            let is_made = self.unless(
+                nix::errno::Errno::EEXIST,
+                "occupy a port of the load balancer",
+                request,
+            )?;
             n_made += usize::from(is_made);
         }
         Ok(n_made)
@@ -89,8 +92,11 @@ impl Flows {
         let mut n_freed = 0;
         for flow in flows {
             let request = message(DELETE, 0).nest(TUPLE_ORIGINAL, |tuple| flow.append(tuple));
-            let is_freed =
-                self.unless(nix::errno::Errno::ENOENT, "free a port of the balancer", request)?;
+            let is_freed = self.unless(
+                nix::errno::Errno::ENOENT,
+                "free a port of the load balancer",
+                request,
+            )?;
             n_freed += usize::from(is_freed);
         }
         Ok(n_freed)
@@ -118,7 +124,7 @@ impl Flows {
     /// Whether this is one of the two directions of a flow.
     fn stands(&mut self, direction: Flow) -> Result<bool> {
         let request = message(GET, 0).nest(TUPLE_ORIGINAL, |tuple| direction.append(tuple));
-        self.unless(nix::errno::Errno::ENOENT, "look a port of the balancer up", request)
+        self.unless(nix::errno::Errno::ENOENT, "look up a port of the load balancer", request)
     }
 
     /// Whether it was done; `false` if it was refused for this reason.

@@ -47,7 +47,7 @@ pub struct BalancerReport {
     pub took_us: u64,
 }
 
-const LET_THROUGH: &str = "new connections let through";
+const LET_THROUGH: &str = "new connections forwarded";
 
 fn none_through(n_through: usize) -> Bound {
     Bound::new(LET_THROUGH, n_through as u64, (0, Some(0)))
@@ -75,12 +75,12 @@ impl BalancerProbe {
                 TcpListener::bind((node.address, PROBE_PORT))
             })?;
             let listener = listener.map_err(Error::system(format!(
-                "listen on {} for probes of the balancer",
+                "listen on {} for load balancer probes",
                 node.id
             )))?;
             listener
                 .set_nonblocking(true)
-                .map_err(Error::system("keep a listener from blocking"))?;
+                .map_err(Error::system("make a listening socket non-blocking"))?;
             Ok(listener)
         };
         Ok(BalancerProbe {
@@ -188,14 +188,14 @@ impl BalancerProbe {
         let flushed = now.flushes > before.flushes;
         if let Some(mut through) = standing {
             let (what, expected) = if flushed {
-                ("standing connections that are reset", (1, Some(1)))
+                ("established connections that were reset", (1, Some(1)))
             } else {
-                ("standing connections that go on", (1, Some(1)))
+                ("established connections that still work", (1, Some(1)))
             };
             let holds = if flushed { through.is_reset(bound) } else { through.carries(bound) };
             seen.push(Bound::new(what, holds.into(), expected));
         } else if flushed && !before.no_ports {
-            seen.push(Bound::new("connections that stood before", 0, (1, Some(1))));
+            seen.push(Bound::new("connections established before the fault", 0, (1, Some(1))));
         }
         seen.push(if now.no_ports {
             let mut n_through = self.n_let_through()?;
@@ -232,7 +232,7 @@ impl BalancerProbe {
             if let Some(server) = self.accepted() {
                 for end in [&client, &server] {
                     end.set_nonblocking(true)
-                        .map_err(Error::system("keep a probe from blocking"))?;
+                        .map_err(Error::system("make a probe socket non-blocking"))?;
                 }
                 return Ok(Some(Through { client, server }));
             }

@@ -41,11 +41,13 @@ fn commit_by_any(table: &str, folders: &[PathBuf]) -> Result<()> {
         }
     }
     let reasons = if refused.is_empty() {
-        "no `iptables-restore` is installed".into()
+        "`iptables-restore` was not found".into()
     } else {
         refused.join("; ")
     };
-    Err(Error::Unusable(format!("no method to balance by NAT works here: {reasons}")))
+    Err(Error::Unusable(format!(
+        "cannot set up NAT for the load balancer on this machine: {reasons}"
+    )))
 }
 
 fn commit(program: &Path, table: &str) -> Result<()> {

@@ -23,10 +23,18 @@ impl Balancer {
             let mut flows = Flows::open()?;
             Ok(if now.no_ports {
                 let n_free = fillers.len() - flows.n_taken(&fillers)?;
-                Bound::new("ports that are free, by the flow table", n_free as u64, (0, Some(0)))
+                Bound::new(
+                    "free ports, according to the conntrack table",
+                    n_free as u64,
+                    (0, Some(0)),
+                )
             } else {
                 let n_used = flows.n_standing(&fillers)?;
-                Bound::new("ports that are used up, by the flow table", n_used as u64, (0, Some(0)))
+                Bound::new(
+                    "occupied ports, according to the conntrack table",
+                    n_used as u64,
+                    (0, Some(0)),
+                )
             })
         };
         let seen = netns::in_namespace(self.setup.router.as_fd(), count)??;
@@ -43,8 +51,11 @@ impl Balancer {
         let began = Instant::now();
         let n_back = self.refill()? as u64;
         // Fewer clients than ports: a node whose ports are all free again, and its probe's, shows.
-        let mut seen =
-            vec![Bound::new("ports that came back of late", n_back, (0, Some(N_PORTS.into())))];
+        let mut seen = vec![Bound::new(
+            "ports freed since the last refill",
+            n_back,
+            (0, Some(N_PORTS.into())),
+        )];
         seen.extend(match probe {
             Some(probe) => {
                 let mut report = probe.prove_exhausted()?;
@@ -61,7 +72,7 @@ impl Balancer {
             }
         });
         let n_all = self.now.lock().expect("no holder of this lock panics").n_back as u64;
-        seen.push(Bound::new("ports that came back and were used up again", n_all, (0, None)));
+        seen.push(Bound::new("ports that were freed and occupied again", n_all, (0, None)));
         Ok(BalancerReport::of(seen, began))
     }
 }

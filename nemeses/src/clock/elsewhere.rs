@@ -30,7 +30,8 @@ impl Follower {
 /// Always here: why not.
 pub fn supported() -> Result<()> {
     Err(Error::Unusable(format!(
-        "clock faults need x86-64; the vDSO redirect does not support {}",
+        "clock faults need {}; the vDSO redirect does not support {}",
+        super::ARCHITECTURE,
         std::env::consts::ARCH
     )))
 }

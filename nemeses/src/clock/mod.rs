@@ -51,3 +51,6 @@ pub use redirect::{Follower, count_past, spawn, supported};
 pub use seen::{By, Look, Reading, Seen};
 pub use skew::{Skew, Strobe};
 pub use slot::Slot;
+
+/// The CPU architecture on which clocks can be redirected; see [`supported`].
+pub const ARCHITECTURE: &str = "x86-64";

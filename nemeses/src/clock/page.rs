@@ -53,7 +53,7 @@ impl Page {
     /// # Errors
     /// If it exists, or cannot be made.
     pub fn create(path: &Path) -> Result<Page> {
-        let fail = || format!("make the clock page {}", path.display());
+        let fail = || format!("create the shared clock file {}", path.display());
         let file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -108,7 +108,7 @@ impl Page {
     }
 
     fn write(&self, bytes: &[u8], at: u64) -> Result<()> {
-        let fail = || format!("write the clock page {}", self.path.display());
+        let fail = || format!("write the shared clock file {}", self.path.display());
         self.file.write_all_at(bytes, at).map_err(Error::system(fail()))
     }
 }
@@ -185,6 +185,6 @@ mod tests {
         let path = folder.path().join("n1");
         let _page = Page::create(&path).unwrap();
         let error = Page::create(&path).unwrap_err().to_string();
-        assert!(error.contains("make the clock page") && error.contains("n1"), "{error}");
+        assert!(error.contains("create the shared clock file") && error.contains("n1"), "{error}");
     }
 }

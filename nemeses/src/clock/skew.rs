@@ -90,7 +90,7 @@ impl Skew {
             None if strobe.offset_ms == 0 => {
                 Err("a strobe with `offset_ms` 0 has no effect".into())
             }
-            None if self.is_none() => Err("this skew does not change the clock".into()),
+            None if self.is_none() => Err("these clock settings have no effect".into()),
             None => Ok(()),
         }
     }
@@ -139,7 +139,7 @@ mod tests {
         check(r#"{"drift_ppm":-1000000}"#, "`drift_ppm` is -1000000");
         check(r#"{"strobe":{"offset_ms":5,"period_ms":0}}"#, "`period_ms` is 0");
         check(r#"{"strobe":{"offset_ms":0,"period_ms":5}}"#, "has no effect");
-        check("{}", "does not change the clock");
+        check("{}", "clock settings have no effect");
         assert!(serde_json::from_str::<Skew>(r#"{"offset":5}"#).is_err());
         assert_eq!(offset(-5).validate(), Ok(()));
     }

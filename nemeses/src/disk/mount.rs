@@ -50,7 +50,7 @@ pub fn mount(device: &OwnedFd, on: &Path) -> Result<()> {
         MountFlags::NOSUID | MountFlags::NODEV,
         Some(options.as_c_str()),
     )
-    .map_err(Error::system(format!("mount a disk on {}", on.display())))
+    .map_err(Error::system(format!("mount a FUSE disk on {}", on.display())))
 }
 
 /// Takes a mount away at once, whoever still uses it.
@@ -67,6 +67,7 @@ pub fn unmount(on: &Path) -> Result<()> {
 /// # Errors
 /// If there are no more descriptors.
 pub fn share(device: &OwnedFd) -> Result<OwnedFd> {
-    let file = File::from(device.try_clone().map_err(Error::system("share a descriptor"))?);
+    let file =
+        File::from(device.try_clone().map_err(Error::system("duplicate a file descriptor"))?);
     Ok(OwnedFd::from(file))
 }

@@ -86,9 +86,9 @@ impl DiskReport {
             ok: n_misplaced > 0,
             node: node.to_owned(),
             said: match n_misplaced {
-                0 => "no write of the node went to a wrong place".into(),
-                1 => "1 write of the node went to a wrong place".into(),
-                _ => format!("{n_misplaced} writes of the node went to a wrong place"),
+                0 => "none of the node's writes was misdirected".into(),
+                1 => "1 of the node's writes was misdirected".into(),
+                _ => format!("{n_misplaced} of the node's writes were misdirected"),
             },
             lost: None,
             flips: Vec::new(),
@@ -155,7 +155,7 @@ impl Probe {
             let landed = self.where_a_write_lands()?;
             ok &= landed
                 == if trouble.misdirects.is_some() { Landed::Elsewhere } else { Landed::There };
-            said.push(format!("a write lands {}", landed.name()));
+            said.push(format!("a test write landed {}", landed.name()));
         }
         Ok(self.report(ok, &said.join(", "), began))
     }
@@ -209,7 +209,8 @@ impl Probe {
                 let mut bytes = Vec::new();
                 file.read_to_end(&mut bytes).map(|_| bytes)
             });
-            bytes.map_err(Error::system(format!("read a probe on the disk of {}", self.node)))
+            bytes
+                .map_err(Error::system(format!("read the probe file on the disk of {}", self.node)))
         };
         let before = read()?;
         self.disk.rot(&own)?;
@@ -218,9 +219,9 @@ impl Probe {
         let flips = self.disk.rot(rot)?;
         let ok = flipped == 1 && !flips.is_empty();
         let said = match flips.is_empty() {
-            true => "there is nothing durable whose bits could be flipped".to_owned(),
+            true => "the disk has no durable data in which to flip bits".to_owned(),
             false => format!(
-                "a read saw {flipped} flipped bit of the probe's; {} bits of the node's flipped",
+                "flipped bits: {flipped} read back from the probe file, {} in the node's data",
                 flips.len()
             ),
         };
@@ -235,8 +236,8 @@ impl Probe {
             self.file()?.write_all_at(&new, 0)?;
             Ok((before, self.records()?))
         };
-        let written =
-            write().map_err(Error::system(format!("write a probe on the disk of {}", self.node)));
+        let written = write()
+            .map_err(Error::system(format!("write the probe file on the disk of {}", self.node)));
         let (before, after) = written?;
         let is_elsewhere = || after.chunks(RECORD).skip(1).any(|record| record == new);
         Ok(match () {
@@ -277,7 +278,7 @@ impl Probe {
             file.sync_all()?;
             self.folder.sync_all()
         };
-        make().map_err(Error::system(format!("write a probe on the disk of {}", self.node)))
+        make().map_err(Error::system(format!("write the probe file on the disk of {}", self.node)))
     }
 
     /// Makes everything durable that the node has written so far, as `sync` does.
@@ -305,7 +306,8 @@ impl Probe {
             file.sync_all()?;
             file.write_all_at(&record(!self.stamp), VOLATILE_AT)
         });
-        write.map_err(Error::system(format!("write a probe on the disk of {}", self.node)))?;
+        write
+            .map_err(Error::system(format!("write the probe file on the disk of {}", self.node)))?;
         Ok(Left { stamp: self.stamp, node: self.node, disk: self.disk })
     }
 
@@ -349,7 +351,8 @@ impl Probe {
             // A sync of the node's may have come between the probe's renames.
             self.folder.sync_all()
         };
-        sync().map_err(Error::system(format!("sync a probe on the disk of {}", self.node)))?;
+        sync()
+            .map_err(Error::system(format!("sync the probe file on the disk of {}", self.node)))?;
         Ok(self
             .disk
             .durable_bytes(Path::new(FILE))?
@@ -359,10 +362,10 @@ impl Probe {
     fn time_of_a_write(&self, bytes: usize) -> Result<Duration> {
         let file = self
             .file()
-            .map_err(Error::system(format!("open a probe on the disk of {}", self.node)))?;
+            .map_err(Error::system(format!("open the probe file on the disk of {}", self.node)))?;
         let bytes = self.record().repeat(bytes.div_ceil(RECORD));
         let (took, done) = self.time(|| file.write_all_at(&bytes, 0));
-        done.map_err(Error::system(format!("write a probe on the disk of {}", self.node)))?;
+        done.map_err(Error::system(format!("write the probe file on the disk of {}", self.node)))?;
         Ok(took)
     }
 
@@ -370,8 +373,8 @@ impl Probe {
     fn time_of_a_read(&self, bytes: usize) -> Result<Duration> {
         let direct =
             OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(self.path(FILE));
-        let direct =
-            direct.map_err(Error::system(format!("open a probe on the disk of {}", self.node)))?;
+        let direct = direct
+            .map_err(Error::system(format!("open the probe file on the disk of {}", self.node)))?;
         let mut bytes = vec![0; bytes];
         Ok(self.time(|| direct.read_at(&mut bytes, 0)).0)
     }
@@ -431,9 +434,9 @@ impl Left {
         let survived = stands(&bytes, VOLATILE_AT, &record(!self.stamp));
         let may_survive = matches!(cut, super::Cut::Torn(_));
         let said = format!(
-            "synced bytes are {}, bytes that were not synced are {}",
-            if kept { "there" } else { "gone" },
-            if survived { "there" } else { "gone" }
+            "synced bytes are {}, unsynced bytes are {}",
+            if kept { "intact" } else { "lost" },
+            if survived { "intact" } else { "lost" }
         );
         Ok(DiskReport {
             // Where syncs lied nobody can say what a torn cut kept.
@@ -470,8 +473,8 @@ enum Landed {
 impl Landed {
     fn name(self) -> &'static str {
         match self {
-            Landed::There => "where it should",
-            Landed::Elsewhere => "elsewhere",
+            Landed::There => "at the correct offset",
+            Landed::Elsewhere => "at a wrong offset",
             Landed::Nowhere => "nowhere",
         }
     }

@@ -39,7 +39,7 @@ impl Filesystem for Requests {
             refused.map_err(|_| {
                 io::Error::new(
                     io::ErrorKind::Unsupported,
-                    "this kernel has no write-back cache for FUSE",
+                    "this kernel does not support the FUSE write-back cache",
                 )
             })?;
         }

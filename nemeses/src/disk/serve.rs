@@ -98,7 +98,7 @@ impl Disk {
             })
         };
         let shared =
-            open().map_err(Error::system(format!("open a disk in {}", objects.display())))?;
+            open().map_err(Error::system(format!("open a FUSE disk in {}", objects.display())))?;
         Ok(Disk(Arc::new(shared)))
     }
 
@@ -109,7 +109,7 @@ impl Disk {
     pub fn serve(&self, device: OwnedFd, caching: Caching) -> Result<Served> {
         let requests = Requests::new(Arc::clone(&self.0), caching);
         let session = Session::from_fd(requests, device, SessionACL::All, Config::default())
-            .map_err(Error::system("serve a disk"))?;
+            .map_err(Error::system("serve a FUSE disk"))?;
         let shared = Arc::clone(&self.0);
         shared.forgets.serve(Some(session.notifier()));
         let thread = std::thread::Builder::new().name("disk".into()).spawn(move || {
@@ -119,7 +119,7 @@ impl Disk {
             shared.forgets.serve(None);
             ended
         });
-        Ok(Served { thread: thread.map_err(Error::system("start a disk's thread"))? })
+        Ok(Served { thread: thread.map_err(Error::system("start the thread of a FUSE disk"))? })
     }
 
     pub(super) fn shared(&self) -> Arc<Shared> {
@@ -164,7 +164,7 @@ impl Disk {
     /// If the backing store fails.
     pub fn rot(&self, rot: &Rot) -> Result<Vec<Flip>> {
         let rotten = self.0.core().rot(rot, Path::new(PROBE));
-        let (flips, stale) = rotten.map_err(Error::system("flip bits of a disk"))?;
+        let (flips, stale) = rotten.map_err(Error::system("flip bits on a disk"))?;
         if !flips.is_empty() && rot.file.as_deref() != Some(PROBE) {
             self.0.damaged.store(true, Ordering::Release);
         }
@@ -221,7 +221,7 @@ impl Disk {
         let mut core = self.0.core();
         self.0.age.fetch_add(1, Ordering::AcqRel);
         self.0.gate.abandon();
-        core.lose_power(cut).map_err(Error::system("take back what was not durable"))
+        core.lose_power(cut).map_err(Error::system("discard the data that was not synced"))
     }
 
     /// The node's files that lost something in the last power cut, the oldest loss first. They are
@@ -292,7 +292,7 @@ impl Disk {
     /// If the backing store fails.
     pub fn durable_bytes(&self, path: &Path) -> Result<Option<Vec<u8>>> {
         let bytes = self.0.core().durable_bytes(path);
-        bytes.map_err(Error::system(format!("look up what is durable of {}", path.display())))
+        bytes.map_err(Error::system(format!("read the durable contents of {}", path.display())))
     }
 }
 
@@ -310,8 +310,8 @@ impl Served {
         match self.thread.join() {
             // A mount that goes while a request is on its way is aborted.
             Ok(Err(error)) if error.raw_os_error() == Some(libc::ECONNABORTED) => Ok(()),
-            Ok(ended) => ended.map_err(Error::system("serve a disk")),
-            Err(_) => Err(Error::Unusable("the thread of a disk panicked".into())),
+            Ok(ended) => ended.map_err(Error::system("serve a FUSE disk")),
+            Err(_) => Err(Error::Unusable("the thread of a FUSE disk panicked".into())),
         }
     }
 }

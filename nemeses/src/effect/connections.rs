@@ -35,7 +35,7 @@ pub enum Opening {
 /// Who is at a link's ends.
 pub(super) fn target<'a>(ends: &'a [Target], id: &str) -> Result<&'a Target> {
     let found = ends.iter().find(|end| end.id == id);
-    found.ok_or_else(|| Error::Unusable(format!("no end is called `{id}`")))
+    found.ok_or_else(|| Error::Unusable(format!("unknown network endpoint `{id}`")))
 }
 
 impl Connection {

@@ -120,7 +120,7 @@ impl Meter {
     fn start(&self, pair: Pair) -> Result<Going> {
         let place = |id: &String| {
             let found = self.ends.iter().position(|end| end.id == *id);
-            found.ok_or_else(|| Error::Unusable(format!("no end is called `{id}`")))
+            found.ok_or_else(|| Error::Unusable(format!("unknown network endpoint `{id}`")))
         };
         Ok(Going { from: place(&pair.from)?, to: place(&pair.to)?, pair, seen: Seen::default() })
     }
@@ -285,6 +285,6 @@ mod tests {
     #[test]
     fn names_an_end_that_is_not_there() {
         let error = meter().measure([Pair::new("n1", "n9")], FLOW).unwrap_err();
-        assert_eq!(error.to_string(), "no end is called `n9`");
+        assert_eq!(error.to_string(), "unknown network endpoint `n9`");
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn passes(
         netns::in_namespace(netns::open(&at.namespace)?, || UdpSocket::bind((address, port)))
     };
     let any = |at: &Target| {
-        bind(at, 0)?.map_err(Error::system(format!("open a socket for a probe of link {pair}")))
+        bind(at, 0)?.map_err(Error::system(format!("open a socket to probe link {pair}")))
     };
     let (sender, receiver) = match (bind(to, port)?, bind(from, port)?) {
         (Ok(receiver), _) => (any(from)?, receiver),

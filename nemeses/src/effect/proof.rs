@@ -245,11 +245,12 @@ impl LinkProber {
         }
         let judge = |(pair, seen): (Pair, Seen)| {
             let Turn { before, now } = &turns[&pair];
-            let what = format!("datagrams of {JITTERED} that took the same time");
+            let what = format!("datagrams with nearly the same latency, out of {JITTERED}");
             let alike = seen.n_near_median(now.jitter_us / 8);
             let alike = Bound::new(&what, alike, (0, Some((JITTERED / 2).into())));
             let median = Bound::new(MEDIAN, seen.median_us().unwrap_or(0), delay(before, now));
-            let stalled = has_stalled.then(|| Bound::new("stalls of the machine", 1, (0, Some(0))));
+            let stalled =
+                has_stalled.then(|| Bound::new("machine stalls during the probe", 1, (0, Some(0))));
             (pair, [median, alike].into_iter().chain(stalled).collect())
         };
         let mut found: Found = seen.into_iter().map(judge).gather();
@@ -275,7 +276,7 @@ impl LinkProber {
             let swallows = turns[&pair].now.mtu.is_some_and(|mtu| usize::from(mtu) < LARGE);
             let expected = if swallows { (0, Some(0)) } else { (1, None) };
             let bound = Bound::new(
-                &format!("packets of {LARGE} bytes that arrived"),
+                &format!("{LARGE}-byte packets that arrived"),
                 seen.arrived().into(),
                 expected,
             );
@@ -307,8 +308,10 @@ impl LinkProber {
             let seen = self.meter.measure(links.iter().map(|(pair, _)| (*pair).clone()), flow)?;
             for (pair, turn) in links {
                 let pace = seen[pair].kbit_per_s(flow.bytes).unwrap_or(0);
-                found
-                    .insert(pair.clone(), vec![Bound::new("kbit/s of a flood", pace, paces(turn))]);
+                found.insert(
+                    pair.clone(),
+                    vec![Bound::new("throughput in kbit/s", pace, paces(turn))],
+                );
             }
         }
         Ok(found)
@@ -335,9 +338,9 @@ impl LinkProber {
         let judge = |(pair, seen): (Pair, Seen)| {
             let silence = &silences[&pair];
             let (what, seen_us) = if silence.loses {
-                ("us of the longest loss", seen.longest_loss_us())
+                ("longest period of packet loss in us", seen.longest_loss_us())
             } else {
-                ("us of the longest silence", seen.longest_link_silence_us())
+                ("longest gap between packets in us", seen.longest_link_silence_us())
             };
             let bound = Bound::new(what, seen_us, silence.expected);
             (pair, vec![bound])
@@ -355,7 +358,11 @@ impl LinkProber {
                     if now.cut_ports.contains(port) { (0, Some(0)) } else { (1, Some(1)) };
                 let passes = ports::passes(from, to, *port, longest(now))?;
                 let bound = passes.map(|passes| {
-                    Bound::new(&format!("datagrams of port {port} pass"), passes.into(), expected)
+                    Bound::new(
+                        &format!("datagrams delivered on port {port}"),
+                        passes.into(),
+                        expected,
+                    )
                 });
                 found.entry(pair.clone()).or_default().extend(bound);
             }
@@ -402,7 +409,7 @@ impl LinkProber {
             Opening::Open(mut connection) => connection.is_alive(bound),
             Opening::Refused => false,
         };
-        Ok(vec![Bound::new("new connections that live", is_alive.into(), (1, Some(1)))])
+        Ok(vec![Bound::new("new connections that work", is_alive.into(), (1, Some(1)))])
     }
 }
 

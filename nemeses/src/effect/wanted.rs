@@ -15,7 +15,7 @@ pub(super) const FEW: u32 = 41;
 /// Below, a busy machine is as late by itself.
 const JITTER_US_MIN: u64 = 2_000;
 /// What a delay is judged by.
-pub(super) const MEDIAN: &str = "us one way, the median";
+pub(super) const MEDIAN: &str = "median one-way latency in us";
 /// Between two datagrams of a flow, at least.
 pub(super) const SPACING: Duration = Duration::from_micros(100);
 /// How long datagrams on their way are waited for, beside their delay.
@@ -61,7 +61,10 @@ impl Small {
         }
         let mut bounds = Vec::new();
         let mut add = |what: &str, seen: u64, changed: bool, expected| {
-            bounds.extend(changed.then(|| Bound::new(&format!("{what} of {n}"), seen, expected)));
+            bounds.extend(
+                changed
+                    .then(|| Bound::new(&format!("{what}, out of {n} datagrams"), seen, expected)),
+            );
         };
         let [loss, twice, forged, kept] = shares(now);
         let [was_loss, was_twice, was_forged, was_kept] = shares(before);

@@ -61,9 +61,9 @@ impl Fabric {
         let n_ends =
             u8::try_from(addresses.len()).map_err(|_| Error::Unusable("too many nodes".into()))?;
         let mut leaves = leaves.into_iter();
-        let first = leaves
-            .next()
-            .ok_or_else(|| Error::Unusable("a fabric has at least one leaf".into()))?;
+        let first = leaves.next().ok_or_else(|| {
+            Error::Unusable("a leaf-spine network needs at least one leaf router".into())
+        })?;
         let links = Links::open_for(n_ends, &first.namespace, None, folders)?;
         let choice = Some(links.back_end());
         let rest: Vec<Leaf> = leaves.collect();
@@ -95,7 +95,7 @@ impl Fabric {
 
     fn address(&self, id: &str) -> Result<Ipv4Addr> {
         let found = self.addresses.get(id).copied();
-        found.ok_or_else(|| Error::Unusable(format!("no node is called `{id}`")))
+        found.ok_or_else(|| Error::Unusable(format!("unknown node `{id}`")))
     }
 
     /// The cuts of each leaf: of the links that lead to who is behind it.
@@ -103,8 +103,9 @@ impl Fabric {
         let mut cuts = vec![AddressCuts::new(); self.leaves.len()];
         for pair in links.iter().filter(|(_, quality)| quality.cut).map(|(pair, _)| pair) {
             let leaf = self.leaves.iter().position(|(_, ends)| ends.contains(&pair.to));
-            let leaf =
-                leaf.ok_or_else(|| Error::Unusable(format!("`{}` is behind no leaf", pair.to)))?;
+            let leaf = leaf.ok_or_else(|| {
+                Error::Unusable(format!("`{}` is not attached to any leaf router", pair.to))
+            })?;
             let (from, to) = (self.address(&pair.from)?, self.address(&pair.to)?);
             let balanced = self.balancer.filter(|_| pair.from == CLIENTS);
             cuts[leaf].extend([from].into_iter().chain(balanced).map(|from| (from, to)));
@@ -152,7 +153,7 @@ impl Network for Fabric {
         let is_cut = quality.is_healthy() || quality.is_plain_cut();
         (!is_cut).then(|| {
             format!(
-                "with a topology, the network `kernel` can only cut link {pair}, not degrade it"
+                "with a topology, the `kernel` network can cut link {pair} but cannot degrade it"
             )
         })
     }

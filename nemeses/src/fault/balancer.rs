@@ -12,7 +12,8 @@ use crate::world::State;
 
 pub(super) const LB_FLUSH: FaultInfo = FaultInfo {
     name: "lb-flush",
-    about: "flush the balancer's flow table: each connection through it is reset at its next packet",
+    about: "flush the load balancer's conntrack table, so that every connection through it is reset \
+         at its next packet",
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Balancer,
@@ -21,7 +22,8 @@ pub(super) const LB_FLUSH: FaultInfo = FaultInfo {
 
 pub(super) const LB_PORTS: FaultInfo = FaultInfo {
     name: "lb-ports",
-    about: "use up the balancer's ports, again and again: open connections continue, new ones are refused",
+    about: "keep the load balancer's ports exhausted: open connections continue to work, and new \
+         ones are refused",
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Balancer,
@@ -47,7 +49,8 @@ fn unless_all_are_cut_off(scene: &Scene<'_>) -> Result<(), Skipped> {
     match scene.now.is_reached_by_clients(scene.nodes) {
         true => Ok(()),
         false => Err(Skipped(
-            "other faults cut every node off from the clients, so this fault cannot be verified"
+            "other faults have cut all nodes off from the clients, so this fault cannot be \
+             verified"
                 .into(),
         )),
     }
@@ -64,7 +67,8 @@ impl Family for LbFlush {
         unless_all_are_cut_off(scene)?;
         if scene.now.balancer.no_ports {
             return Err(Skipped(
-                "another fault has used up the balancer's ports, so this fault cannot be verified"
+                "another fault has exhausted the load balancer's ports, so this fault cannot be \
+                 verified"
                     .into(),
             ));
         }
@@ -82,7 +86,9 @@ impl Family for LbPorts {
     fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
         unless_all_are_cut_off(scene)?;
         if scene.now.balancer.no_ports {
-            return Err(Skipped("another fault has used up the ports already".into()));
+            return Err(Skipped(
+                "another fault has already exhausted the load balancer's ports".into(),
+            ));
         }
         Ok(resolved(BalancerTrouble { no_ports: true, ..BalancerTrouble::default() }))
     }
@@ -118,7 +124,8 @@ mod tests {
             assert!(resolve(fault, &[to_first.clone(), Pair::new("n1", "n2")]).is_ok());
             assert_eq!(
                 resolve(fault, &[to_first.clone(), from_second.clone()]).unwrap_err().to_string(),
-                "other faults cut every node off from the clients, so this fault cannot be verified"
+                "other faults have cut all nodes off from the clients, so this fault cannot be \
+                 verified"
             );
         }
     }

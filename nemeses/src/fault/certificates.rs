@@ -12,7 +12,8 @@ use crate::world::State;
 
 pub(super) const CERTIFICATES: FaultInfo = FaultInfo {
     name: "certificates",
-    about: "restart a node with an expired TLS certificate; the heal restarts it with a new one",
+    about: "restart a node with an expired TLS certificate; healing restarts the node with a valid \
+         one",
     needs: &[Capability::Certificates, Capability::Kill, Capability::Restart],
     nodes_min: 1,
     mechanism: Mechanism::Certificates,
@@ -38,7 +39,7 @@ impl Family for Certificates {
         let has_expired = |node: &str| scene.now.expired.contains(node);
         let unfit = |node: &str| {
             unless_down_or_paused(scene.now)(node)
-                .or_else(|| has_expired(node).then_some("without a valid certificate"))
+                .or_else(|| has_expired(node).then_some("already without a valid certificate"))
         };
         let nodes = self.target.settle(scene, unfit)?;
         let state = State { expired: nodes.iter().cloned().gather(), ..State::default() };

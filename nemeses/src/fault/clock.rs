@@ -13,7 +13,8 @@ use crate::world::State;
 
 pub(super) const CLOCK: FaultInfo = FaultInfo {
     name: "clock",
-    about: "make a node's wall clock (never the monotonic one) jump, drift, strobe or freeze; the heal corrects it",
+    about: "make a node's wall clock jump, drift, strobe or freeze (the monotonic clock is not \
+         affected); healing resets the clock",
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Clocks,

@@ -47,7 +47,8 @@ pub fn define(name: &str, is_of_nodes: bool) -> &'static FaultInfo {
     }
     let info: &'static FaultInfo = Box::leak(Box::new(FaultInfo {
         name: Box::leak(name.to_owned().into_boxed_str()),
-        about: "run a command of the cluster file, and another one that ends it",
+        about: "run a command from the cluster file to inject a fault, and a second command to heal \
+             it",
         needs: &[],
         nodes_min: 1,
         mechanism: Mechanism::Commands,
@@ -88,12 +89,12 @@ impl Family for Command {
         let begun = |node: &str| (self.name.clone(), node.to_owned());
         let is_begun = |node: &str| scene.now.commands.contains(&begun(node));
         let (nodes, key) = match &self.target {
-            None if is_begun("") => return Err(Skipped("it is in force already".into())),
+            None if is_begun("") => return Err(Skipped("this fault is already active".into())),
             None => (Vec::new(), None),
             Some(target) => {
                 let unfit = |node: &str| {
                     unless_down_or_paused(scene.now)(node)
-                        .or_else(|| is_begun(node).then_some("hit by it already"))
+                        .or_else(|| is_begun(node).then_some("already targeted by this fault"))
                 };
                 (target.settle(scene, unfit)?, target.key(scene.roles))
             }

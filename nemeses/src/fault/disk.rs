@@ -23,7 +23,8 @@ const LIFE: &[Capability] = &[Capability::Kill, Capability::Restart];
 
 pub(super) const FSYNC: FaultInfo = FaultInfo {
     name: "fsync",
-    about: "fsyncs fail once and lose the data that was written; the heal restarts a node that exits because of it",
+    about: "make a node's fsyncs fail once and lose the unsynced data; healing restarts the node if \
+         it has exited",
     needs: LIFE,
     nodes_min: 1,
     mechanism: Mechanism::Disks,
@@ -32,7 +33,8 @@ pub(super) const FSYNC: FaultInfo = FaultInfo {
 
 pub(super) const EIO: FaultInfo = FaultInfo {
     name: "eio",
-    about: "reads, writes, fsyncs or name changes fail with EIO; the heal restarts a node that exits because of it",
+    about: "make a node's reads, writes, fsyncs or directory updates fail with EIO; healing restarts \
+         the node if it has exited",
     needs: LIFE,
     nodes_min: 1,
     mechanism: Mechanism::Disks,
@@ -50,7 +52,7 @@ pub(super) const EIO: FaultInfo = FaultInfo {
 
 pub(super) const ENOSPC: FaultInfo = FaultInfo {
     name: "enospc",
-    about: "writes to a node's disk fail with ENOSPC; the heal restarts a node that exits because of it",
+    about: "make a node's disk writes fail with ENOSPC; healing restarts the node if it has exited",
     needs: LIFE,
     nodes_min: 1,
     mechanism: Mechanism::Disks,
@@ -59,7 +61,7 @@ pub(super) const ENOSPC: FaultInfo = FaultInfo {
 
 pub(super) const SLOW_DISK: FaultInfo = FaultInfo {
     name: "slow-disk",
-    about: "each operation on a node's disk takes longer",
+    about: "add latency to every operation on a node's disk",
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Disks,
@@ -71,7 +73,8 @@ pub(super) const SLOW_DISK: FaultInfo = FaultInfo {
 
 pub(super) const LYING_FSYNC: FaultInfo = FaultInfo {
     name: "lying-fsync",
-    about: "fsyncs of all nodes succeed but make nothing durable; ends with a power failure of all nodes",
+    about: "make fsync report success on all nodes without persisting anything, then cut the power \
+         to all nodes",
     needs: LIFE,
     nodes_min: 1,
     mechanism: Mechanism::Disks,
@@ -151,9 +154,9 @@ fn why_not_also(now: &Trouble, trouble: &Trouble) -> Option<&'static str> {
     } else if trouble.may_end_a_node() && now.lies() {
         // The end of a lie is a power cut, and its proof needs bytes; and damage is done to durable
         // bytes, of which such a disk has no new ones.
-        Some("on a disk whose fsyncs do nothing, so no other disk fault could be verified")
+        Some("on a disk that ignores fsync, so no other disk fault could be verified there")
     } else {
-        (both == *now).then_some("already affected as much by another disk fault")
+        (both == *now).then_some("already affected at least as badly by another disk fault")
     }
 }
 
@@ -214,7 +217,8 @@ impl Family for SlowDisk {
         match self.delay_ms {
             1..=2_000 => Ok(()),
             delay => Err(format!(
-                "`delay_ms` is {delay}; it must be from 1 to 2000, as other faults wait for its probe"
+                "`delay_ms` is {delay}; it must be from 1 to 2000, because other faults have to \
+                 wait while Squall verifies the delay"
             )),
         }
     }

@@ -17,7 +17,8 @@ use crate::world::State;
 
 pub(super) const RACK_DOWN: FaultInfo = FaultInfo {
     name: "rack-down",
-    about: "cut off a whole rack, zone or region: its nodes keep running, but reach no other node and no client",
+    about: "isolate a whole rack, zone or region: its nodes keep running but cannot reach any other \
+         node or any client",
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Cuts,
@@ -29,7 +30,8 @@ pub(super) const RACK_DOWN: FaultInfo = FaultInfo {
 
 pub(super) const SPINE_CUT: FaultInfo = FaultInfo {
     name: "spine-cut",
-    about: "lose a spine switch: packets between racks that use it are lost, one way or both",
+    about: "fail a spine switch: traffic between racks that is routed through it is dropped, in one \
+         or both directions",
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Cuts,
@@ -41,7 +43,8 @@ pub(super) const SPINE_CUT: FaultInfo = FaultInfo {
 
 pub(super) const REGION_SLOW: FaultInfo = FaultInfo {
     name: "region-slow",
-    about: "slow down the links of a region to the others; with a single region those of a zone, with a single zone those of a rack",
+    about: "add latency between one region and the others (between zones if there is only one \
+         region, between racks if there is only one zone)",
     needs: &[],
     nodes_min: 2,
     mechanism: Mechanism::Links,
@@ -105,7 +108,7 @@ fn check_domain(domain: &str, ground: Ground<'_>, kind: &str) -> Result<(), Stri
         return Ok(());
     }
     let known: Vec<&str> = Tier::ALL.into_iter().flat_map(|tier| topology.domains(tier)).collect();
-    Err(format!("unknown domain `{domain}`; the domains are {}", known.join(", ")))
+    Err(format!("unknown failure domain `{domain}`; the domains are {}", known.join(", ")))
 }
 
 /// All of these links cut: between nodes as partitions cut them, those of clients as bad links.
@@ -124,7 +127,7 @@ fn cut(links: Vec<Pair>) -> State {
 fn cut_anew(state: State, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
     let is_cut = |pair: &Pair| scene.now.links.get(pair).is_some_and(|quality| quality.cut);
     if state.cuts.is_subset(&scene.now.cuts) && state.links.keys().all(is_cut) {
-        return Err(Skipped("other faults have cut all of these links already".into()));
+        return Err(Skipped("other faults have already cut all of these links".into()));
     }
     Ok(Resolved { nodes: Vec::new(), key: None, state })
 }
@@ -161,12 +164,15 @@ impl Family for SpineCut {
             ground.topology.ok_or_else(|| impossible(SPINE_CUT.name, None).unwrap_or_default())?;
         if !(1..=topology.spines).contains(&self.spine) {
             return Err(format!(
-                "unknown spine {}; the spines are 1 to {}",
+                "unknown spine {}; the spines are numbered 1 to {}",
                 self.spine, topology.spines
             ));
         }
         if !topology.is_busy(self.spine - 1) {
-            return Err(format!("no link uses spine {}, so losing it has no effect", self.spine));
+            return Err(format!(
+                "no traffic is routed through spine {}, so failing it has no effect",
+                self.spine
+            ));
         }
         Ok(())
     }
@@ -186,7 +192,9 @@ impl Family for RegionSlow {
     fn check(&self) -> Result<(), String> {
         if self.quality.delay_us == 0 || Delay::part(&self.quality) != self.quality {
             return Err(
-                "`quality` of a `region-slow` needs `delay_us`; `jitter_us` is optional".into()
+                "the `quality` of a `region-slow` fault must set `delay_us`; `jitter_us` is \
+                 optional"
+                    .into(),
             );
         }
         self.quality.validate()?;
@@ -201,7 +209,7 @@ impl Family for RegionSlow {
             inside.is_some_and(|(_, nodes)| nodes.len() < topology.n_nodes())
         });
         leads_out.then_some(()).ok_or_else(|| {
-            format!("all nodes are in `{}`, so no link leads out of it", self.domain)
+            format!("all nodes are in `{}`, so there is no link to another domain", self.domain)
         })
     }
 

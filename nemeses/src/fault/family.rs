@@ -154,9 +154,10 @@ pub(super) trait Family {
         self.check()?;
         let Some(target) = self.target() else { return Ok(()) };
         match target.several().filter(|_| !self.takes_several()) {
-            Some(word) => {
-                Err(format!("a `{word}` is several nodes, but a `{}` hits one", self.info().name))
-            }
+            Some(word) => Err(format!(
+                "a `{word}` is several nodes, but a `{}` fault can target only one",
+                self.info().name
+            )),
             None => check_choice(target, nodes),
         }
     }

@@ -13,7 +13,7 @@ use crate::world::State;
 
 pub(super) const CPU: FaultInfo = FaultInfo {
     name: "cpu",
-    about: "limit a node to a small share of one processor, next to a process that competes for it",
+    about: "limit a node to a small share of one CPU, and run a process that competes for that share",
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Limits,
@@ -23,7 +23,8 @@ pub(super) const CPU: FaultInfo = FaultInfo {
 
 pub(super) const MEMORY: FaultInfo = FaultInfo {
     name: "memory",
-    about: "take all memory from a node, so that the kernel kills it; the heal restarts it",
+    about: "lower a node's memory limit until the kernel's OOM killer kills the node; healing \
+         restarts it",
     needs: &[Capability::Kill, Capability::Restart],
     nodes_min: 1,
     mechanism: Mechanism::Limits,
@@ -34,7 +35,8 @@ pub(super) const MEMORY: FaultInfo = FaultInfo {
 
 pub(super) const FD: FaultInfo = FaultInfo {
     name: "fd",
-    about: "limit a node to a few new file descriptors; open ones stay open",
+    about: "lower a node's file descriptor limit so that it can open few or no new descriptors; open \
+         ones stay open",
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Limits,
@@ -120,7 +122,8 @@ impl Family for Cpu {
             scene.now.limits.get(node).is_some_and(|limits| limits.cpu_percent.is_some())
         };
         let unfit = |node: &str| {
-            unless_down(scene.now)(node).or_else(|| is_limited(node).then_some("already limited"))
+            unless_down(scene.now)(node)
+                .or_else(|| is_limited(node).then_some("already under a resource limit"))
         };
         let nodes = self.target.settle(scene, unfit)?;
         Ok(limited(nodes, &self.target, scene, &limits))
@@ -165,7 +168,8 @@ impl Family for Fd {
             scene.now.limits.get(node).is_some_and(|limits| limits.spare_descriptors.is_some())
         };
         let unfit = |node: &str| {
-            unless_down(scene.now)(node).or_else(|| is_limited(node).then_some("already limited"))
+            unless_down(scene.now)(node)
+                .or_else(|| is_limited(node).then_some("already under a resource limit"))
         };
         let nodes = self.target.settle(scene, unfit)?;
         Ok(limited(nodes, &self.target, scene, &limits))

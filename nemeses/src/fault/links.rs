@@ -125,11 +125,14 @@ impl<K: LinkKind> Family for LinkFault<K> {
         self.on.validate(nodes)?;
         let kind = K::info().name;
         if self.quality.is_healthy() {
-            return Err(format!("`quality` is empty; a `{kind}` needs at least one field in it"));
+            return Err(format!(
+                "`quality` is empty; a `{kind}` fault must set at least one of its fields"
+            ));
         }
         if K::part(&self.quality) != self.quality {
             return Err(format!(
-                "`quality` has a field that does not belong to `{kind}`; add the fault that it belongs to"
+                "`quality` has a field that a `{kind}` fault does not support; move that field to \
+                 a separate fault of the matching kind"
             ));
         }
         self.quality.validate()?;
@@ -176,10 +179,12 @@ pub(super) fn check_visible(quality: &Quality) -> Result<(), String> {
 fn visible(name: &str, value: u64, least: u64, most: u64) -> Result<(), String> {
     match value {
         small if small < least => Err(format!(
-            "`{name}` is {value}; it must be at least {least}, or no probe can verify the fault"
+            "`{name}` is {value}; it must be at least {least}, otherwise Squall cannot verify \
+             that the fault took effect"
         )),
         large if large > most => Err(format!(
-            "`{name}` is {value}; it must be at most {most}, or no probe can verify the fault"
+            "`{name}` is {value}; it must be at most {most}, otherwise Squall cannot verify that \
+             the fault took effect"
         )),
         _ => Ok(()),
     }
@@ -194,21 +199,24 @@ pub(super) fn resolved(
 ) -> Result<Resolved, Skipped> {
     let is_cut = |pair: &Pair| scene.now.cuts.contains(&(pair.from.clone(), pair.to.clone()));
     if links.is_empty() {
-        return Err(Skipped(format!("a cluster of {} nodes has no such links", scene.nodes.len())));
+        return Err(Skipped(format!(
+            "a cluster of {} nodes has none of the links that this fault targets",
+            scene.nodes.len()
+        )));
     }
     // A connection needs both ways.
     let is_hidden = |(pair, quality): (&Pair, &Quality)| {
         is_cut(pair) || ((quality.resets > 0 || quality.refuse) && is_cut(&pair.back()))
     };
     if links.iter().all(is_hidden) {
-        return Err(Skipped("another fault has cut all of these links".into()));
+        return Err(Skipped("another fault has already cut all of these links".into()));
     }
     let changes = |(pair, quality): (&Pair, &Quality)| {
         let now = scene.now.links.get(pair).cloned().unwrap_or_default();
         now.with(quality) != now
     };
     if !links.iter().any(changes) {
-        return Err(Skipped("other faults already degrade these links as much".into()));
+        return Err(Skipped("other faults already degrade these links at least as much".into()));
     }
     let state = State { links, ..State::default() };
     Ok(Resolved { nodes, key, state })
@@ -340,12 +348,12 @@ macro_rules! link_kinds {
 
 link_kinds! {
     /// Packets are late.
-    Delay DELAY "delay" "delay packets, by a fixed time or with jitter that keeps their order" [delay_us, jitter_us] On::draw, |dice| {
+    Delay DELAY "delay" "delay packets by a fixed time, optionally with jitter; packet order is preserved" [delay_us, jitter_us] On::draw, |dice| {
         let delay_us = u64::from(dice.between(20_000, 400_000));
         Quality { delay_us, jitter_us: delay_us / pick(dice, &[u64::MAX, 10, 4]), ..Quality::default() }
     };
     /// Packets are lost.
-    Loss LOSS "loss" "lose packets, one by one or in bursts" [loss_ppm, burst] On::draw, |dice| match dice.card(3) {
+    Loss LOSS "loss" "drop packets, individually or in bursts" [loss_ppm, burst] On::draw, |dice| match dice.card(3) {
         // Mean losses of 9 to 50 %, in bursts of four to ten packets.
         0 => Quality { burst: Some(Burst {
             enter_ppm: dice.between(25_000, 100_000),
@@ -359,40 +367,42 @@ link_kinds! {
         Quality { duplicate_ppm: dice.between(50_000, 500_000), ..Quality::default() }
     };
     /// Packets overtake each other.
-    Reordering REORDER "reorder" "reorder packets: hold some back so that others overtake them" [reorder] On::draw, |dice| {
+    Reordering REORDER "reorder" "reorder packets by delaying some so that later ones overtake them" [reorder] On::draw, |dice| {
         let share_ppm = dice.between(50_000, 250_000);
         Quality { reorder: Some(Reorder { share_ppm, by_us: dice.between(2_000, 20_000).into() }), ..Quality::default() }
     };
     /// Packets are damaged on the wire.
-    Corrupt CORRUPT "corrupt" "flip bits of packets; the receiver's kernel notices the wrong checksum and drops them" [corrupt_ppm] On::draw, |dice| {
+    Corrupt CORRUPT "corrupt" "flip bits in packets; the receiver's kernel detects the bad checksum and drops them" [corrupt_ppm] On::draw, |dice| {
         Quality { corrupt_ppm: dice.between(50_000, 300_000), ..Quality::default() }
     };
     /// Packets are damaged where no checksum sees it.
-    CorruptPastChecksum CORRUPT_PAST_CHECKSUM "corrupt-past-checksum" "flip bits of payloads and correct the checksum, so that only the program can notice"
+    CorruptPastChecksum CORRUPT_PAST_CHECKSUM "corrupt-past-checksum" "flip bits in packet payloads and fix up the checksum, so that only the application can \
+         detect the corruption"
     [corrupt_past_checksum_ppm] On::draw, |dice| {
         Quality { corrupt_past_checksum_ppm: dice.between(50_000, 200_000), ..Quality::default() }
     };
     /// Links are narrow.
-    Narrow RATE "rate" "limit the bandwidth, with a queue before the bottleneck" [rate] On::draw, |dice| {
+    Narrow RATE "rate" "limit the bandwidth of links; excess packets are queued" [rate] On::draw, |dice| {
         let kbit_per_s = dice.between(10_000, 512).into();
         Quality { rate: Some(Rate { kbit_per_s, queue_us: pick(dice, &[300_000, 800_000]) }), ..Quality::default() }
     };
     /// Connections are reset.
-    Reset RESET "reset" "reset TCP connections at both ends, once or for as long as the fault lasts (on the network `kernel`: at each end's next packet)" [resets, refuse] On::draw, |dice| match dice.card(4) {
+    Reset RESET "reset" "reset TCP connections at both ends, either once or throughout the fault (on the `kernel` \
+         network, each end is reset when it next sends a packet)" [resets, refuse] On::draw, |dice| match dice.card(4) {
         0 => Quality { refuse: true, ..Quality::default() },
         _ => Quality { resets: 1, ..Quality::default() },
     };
     /// Large packets vanish.
-    BlackHole MTU "mtu" "drop large packets silently: a path MTU black hole" [mtu] On::draw, |dice| {
+    BlackHole MTU "mtu" "silently drop large packets (a path MTU black hole)" [mtu] On::draw, |dice| {
         Quality { mtu: u16::try_from(dice.between(1400, 576)).ok(), ..Quality::default() }
     };
     /// A receiver takes its packets in gulps.
-    SlowReceiver SLOW_RECEIVER "slow-receiver" "hold the packets to a node and deliver them in bursts" [stall] |dice| On::To(dice.target()), |dice| {
+    SlowReceiver SLOW_RECEIVER "slow-receiver" "buffer the packets sent to a node and deliver them in bursts" [stall] |dice| On::To(dice.target()), |dice| {
         let closed_us = dice.between(100_000, 600_000).into();
         Quality { stall: Some(Gate { first_us: 0, closed_us, open_us: pick(dice, &[20_000, 50_000, 100_000]) }), ..Quality::default() }
     };
     /// Links come and go.
-    Flapping FLAPPING "flapping" "cut links and heal them again and again" [flap] On::draw, |dice| {
+    Flapping FLAPPING "flapping" "repeatedly cut and restore links" [flap] On::draw, |dice| {
         let closed_us = dice.between(60_000, 300_000).into();
         Quality { flap: Some(Gate { first_us: 0, closed_us, open_us: pick(dice, &[60_000, 200_000, 400_000]) }), ..Quality::default() }
     };
@@ -409,7 +419,7 @@ fn pick<T: Copy + Default>(dice: &mut Dice<'_>, choices: &[T]) -> T {
 
 pub(super) const SWIZZLE: FaultInfo = FaultInfo {
     name: "swizzle",
-    about: "cut the links of some nodes one by one, then heal them one by one in another order",
+    about: "cut the links of some nodes one by one, then restore them one by one in a different order",
     needs: &[],
     nodes_min: 3,
     mechanism: Mechanism::Links,

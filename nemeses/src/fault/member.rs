@@ -15,7 +15,7 @@ use crate::world::State;
 
 pub(super) const TRANSFER: FaultInfo = FaultInfo {
     name: "transfer",
-    about: "transfer the leadership to another node; needs no heal",
+    about: "transfer leadership to another node; there is nothing to heal afterwards",
     needs: &[Capability::Transfer, Capability::Leader],
     nodes_min: 2,
     mechanism: Mechanism::System,
@@ -24,7 +24,7 @@ pub(super) const TRANSFER: FaultInfo = FaultInfo {
 
 pub(super) const MEMBERSHIP: FaultInfo = FaultInfo {
     name: "membership",
-    about: "remove a member from the cluster; the heal adds it again",
+    about: "remove a member from the cluster; healing adds it back",
     needs: &[Capability::Membership],
     nodes_min: 3,
     mechanism: Mechanism::System,
@@ -33,7 +33,7 @@ pub(super) const MEMBERSHIP: FaultInfo = FaultInfo {
 
 pub(super) const SHRINK: FaultInfo = FaultInfo {
     name: "shrink",
-    about: "shrink the cluster: remove several members; the heal adds them again",
+    about: "shrink the cluster by removing several members; healing adds them back",
     needs: &[Capability::Membership],
     nodes_min: 3,
     mechanism: Mechanism::System,
@@ -47,7 +47,8 @@ pub(super) const SHRINK: FaultInfo = FaultInfo {
 
 pub(super) const SECEDE: FaultInfo = FaultInfo {
     name: "secede",
-    about: "cut the leader off and ask it to remove the others, which it cannot decide; the heal lets it lead again",
+    about: "isolate the leader and ask it to remove all other members, a change that it must not \
+         commit alone; healing makes it the leader again",
     needs: &[Capability::Membership, Capability::Leader],
     nodes_min: 3,
     mechanism: Mechanism::Cuts,
@@ -91,7 +92,7 @@ pub struct Shrink {
 fn unless_members_are_out(now: &State) -> Result<(), Skipped> {
     match now.removed.first() {
         Some(out) => Err(Skipped(format!(
-            "another fault has removed {out}, and only one fault at a time removes members"
+            "another fault has removed {out}, and only one fault at a time may remove members"
         ))),
         None => Ok(()),
     }
@@ -153,7 +154,9 @@ impl Family for Shrink {
         let stays = |node: &&&String| before.as_ref().is_none_or(|gone| !gone.contains(node));
         let n_here = here.iter().filter(stays).count();
         if n_here < to {
-            return Err(Skipped(format!("{to} members must stay, but only {n_here} of them run")));
+            return Err(Skipped(format!(
+                "{to} members must remain in the cluster, but only {n_here} of them are running"
+            )));
         }
         let nodes =
             before.unwrap_or_else(|| here.into_iter().skip(to).chain(away).cloned().collect());
@@ -181,7 +184,7 @@ impl Family for Transfer {
     fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
         let Scene { now, roles, .. } = *scene;
         let unfit = |node: &str| match node {
-            _ if now.removed.contains(node) => Some("not a member now"),
+            _ if now.removed.contains(node) => Some("not currently a member"),
             _ if roles.leader.as_deref() == Some(node) => Some("already the leader"),
             _ => unless_down_or_paused(now)(node),
         };

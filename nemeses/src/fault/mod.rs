@@ -389,8 +389,9 @@ impl Fault {
     pub fn draw(kind: &str, dice: &mut Dice<'_>) -> Fault {
         match FAULTS.iter().find(|info| info.name == kind) {
             Some(info) => (info.draw)(dice),
-            None => command::draw(kind, dice)
-                .unwrap_or_else(|| panic!("`{kind}` is not a kind of fault")),
+            None => {
+                command::draw(kind, dice).unwrap_or_else(|| panic!("`{kind}` is not a known fault"))
+            }
         }
     }
 

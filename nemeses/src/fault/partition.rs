@@ -16,7 +16,9 @@ use crate::world::State;
 
 pub(super) const PARTITION: FaultInfo = FaultInfo {
     name: "partition",
-    about: "cut links between nodes: two halves, a ring of majorities, a bridge, one direction, one node, a coordinator from its replicas",
+    about: "partition the network: split it into halves, form a ring of overlapping majorities or a \
+         bridge, cut one direction only, isolate one node, or separate a coordinator from its \
+         replicas",
     needs: &[],
     nodes_min: 2,
     mechanism: Mechanism::Cuts,
@@ -191,7 +193,10 @@ impl Family for Partition {
             .filter(|(from, to)| nodes.contains(from) && nodes.contains(to))
             .gather();
         if cuts.is_empty() {
-            return Err(Skipped(format!("this shape cuts no link between {} nodes", nodes.len())));
+            return Err(Skipped(format!(
+                "this partition shape cuts no link in a cluster of {} nodes",
+                nodes.len()
+            )));
         }
         Ok(Resolved { nodes: hit, key, state: State { cuts, ..State::default() } })
     }

@@ -12,7 +12,7 @@ use crate::world::State;
 
 pub(super) const KILL: FaultInfo = FaultInfo {
     name: "kill",
-    about: "kill all processes of a node at once (SIGKILL); the heal restarts it",
+    about: "kill all processes of a node at once (SIGKILL); healing restarts the node",
     needs: &[Capability::Kill, Capability::Restart],
     nodes_min: 1,
     mechanism: Mechanism::Life,
@@ -21,7 +21,7 @@ pub(super) const KILL: FaultInfo = FaultInfo {
 
 pub(super) const PAUSE: FaultInfo = FaultInfo {
     name: "pause",
-    about: "pause all processes of a node (SIGSTOP); the heal resumes them",
+    about: "pause all processes of a node (SIGSTOP); healing resumes them",
     needs: &[Capability::Pause],
     nodes_min: 1,
     mechanism: Mechanism::Motion,
@@ -30,7 +30,7 @@ pub(super) const PAUSE: FaultInfo = FaultInfo {
 
 pub(super) const RESTART_STORM: FaultInfo = FaultInfo {
     name: "restart-storm",
-    about: "kill a node again and again, each time shortly after its restart",
+    about: "kill a node repeatedly, each time shortly after it restarts",
     needs: &[Capability::Kill, Capability::Restart],
     nodes_min: 1,
     mechanism: Mechanism::Life,
@@ -47,7 +47,7 @@ pub(super) const RESTART_STORM: FaultInfo = FaultInfo {
 
 pub(super) const STUTTER: FaultInfo = FaultInfo {
     name: "stutter",
-    about: "pause all processes of a node for a moment, again and again",
+    about: "repeatedly pause all processes of a node for a short time",
     needs: &[Capability::Pause],
     nodes_min: 1,
     mechanism: Mechanism::Motion,

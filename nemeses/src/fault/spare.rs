@@ -21,7 +21,7 @@ use crate::world::State;
 
 pub(super) const GROW: FaultInfo = FaultInfo {
     name: "grow",
-    about: "add new nodes to the cluster; the heal removes and stops them",
+    about: "add new nodes to the cluster; healing removes and stops them",
     needs: &[Capability::Grow],
     nodes_min: 1,
     mechanism: Mechanism::System,
@@ -31,7 +31,8 @@ pub(super) const GROW: FaultInfo = FaultInfo {
 
 pub(super) const REPLACE: FaultInfo = FaultInfo {
     name: "replace",
-    about: "kill a member and replace it by a spare node; the heal brings it back and removes the spare node",
+    about: "kill a member and replace it with a spare node; healing restores the member and removes \
+         the spare node",
     needs: &[Capability::Grow, Capability::Membership, Capability::Kill, Capability::Restart],
     nodes_min: 3,
     mechanism: Mechanism::System,
@@ -55,7 +56,7 @@ pub struct Replace {
 }
 
 fn no_spare() -> Skipped {
-    Skipped("no spare node is free".into())
+    Skipped("no spare node is available".into())
 }
 
 impl Family for Grow {
@@ -98,7 +99,7 @@ impl Family for Replace {
         // As of `membership`: one member at a time.
         if let Some(out) = scene.now.removed.first() {
             return Err(Skipped(format!(
-                "another fault has removed {out}, and only one fault at a time replaces members"
+                "another fault has removed {out}, and only one fault at a time may replace members"
             )));
         }
         let spare = scene.spares.first().ok_or_else(no_spare)?;

@@ -103,7 +103,9 @@ fn set(pid: u32, soft: Option<u64>) -> Result<bool> {
     match prlimit(Some(process), Resource::Nofile, Rlimit { current: soft, maximum }) {
         Ok(_) => Ok(true),
         Err(rustix::io::Errno::SRCH) => Ok(false),
-        Err(error) => Err(Error::system(format!("limit the descriptors of process {pid}"))(error)),
+        Err(error) => {
+            Err(Error::system(format!("limit the file descriptors of process {pid}"))(error))
+        }
     }
 }
 

@@ -133,7 +133,7 @@ fn create(
         make(&path)?;
         return Ok(Folder { version: Version::V1, path });
     }
-    let mut why = format!("no hierarchy has the controller `{}`", controller.name());
+    let mut why = format!("no cgroup hierarchy has the `{}` controller", controller.name());
     // The root of a hierarchy may hold processes and groups, any other group one of both.
     for parent in v2.iter().flat_map(|place| [&place.folder, &place.root]) {
         match create_v2(controller, parent, name) {
@@ -149,7 +149,7 @@ fn create(
 fn create_v2(controller: Controller, parent: &Path, name: &str) -> Result<PathBuf, String> {
     let known = fs::read_to_string(parent.join("cgroup.controllers")).unwrap_or_default();
     if !known.split_whitespace().any(|known| known == controller.name()) {
-        return Err(format!("no hierarchy has the controller `{}`", controller.name()));
+        return Err(format!("no cgroup hierarchy has the `{}` controller", controller.name()));
     }
     enable(controller, parent)?;
     let path = parent.join(name);
@@ -166,13 +166,13 @@ fn enable(controller: Controller, group: &Path) -> Result<(), String> {
         return Ok(());
     }
     fs::write(&file, format!("+{}", controller.name()))
-        .map_err(|error| format!("write {}: {error}", file.display()))
+        .map_err(|error| format!("cannot write {}: {error}", file.display()))
 }
 
 fn make(path: &Path) -> Result<(), String> {
     match fs::create_dir(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            Err(format!("mkdir {}: {error}", path.display()))
+            Err(format!("cannot create {}: {error}", path.display()))
         }
         _ => Ok(()),
     }
@@ -226,7 +226,7 @@ fn remove_tree(path: &Path, deadline: Instant) -> Result<()> {
                 pause = (pause * 2).min(RETRY_MAX);
             }
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(Error::system(format!("remove the group {}", path.display()))(error));
+                return Err(Error::system(format!("remove the cgroup {}", path.display()))(error));
             }
             _ => return Ok(()),
         }
@@ -260,7 +260,7 @@ mod tests {
     #[test]
     fn a_controller_that_no_hierarchy_has_is_refused_by_name() {
         let why = create(Controller::Memory, "squall-x.1", &[], &[]).unwrap_err();
-        assert_eq!(why, "no hierarchy has the controller `memory`");
+        assert_eq!(why, "no cgroup hierarchy has the `memory` controller");
     }
 
     #[test]
@@ -273,7 +273,7 @@ mod tests {
             root: root.path().into(),
         };
         let why = create(Controller::Cpu, "squall-x.1", &[], &[place]).unwrap_err();
-        assert_eq!(why, "no hierarchy has the controller `cpu`");
+        assert_eq!(why, "no cgroup hierarchy has the `cpu` controller");
     }
 
     #[test]

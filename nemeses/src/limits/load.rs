@@ -109,7 +109,7 @@ fn join(doors: &[PathBuf]) -> Result<()> {
     for door in doors {
         let joined =
             OpenOptions::new().write(true).open(door).and_then(|mut door| door.write_all(b"0"));
-        joined.map_err(Error::system(format!("join the group of {}", door.display())))?;
+        joined.map_err(Error::system(format!("join the cgroup of {}", door.display())))?;
     }
     Ok(())
 }
@@ -134,10 +134,13 @@ pub fn prove_cpu(
             .stdin(Stdio::null())
             .stderr(Stdio::inherit())
             .output()
-            .map_err(Error::system("start a burner"))?;
+            .map_err(Error::system("start the CPU load process"))?;
         let cpu_us = String::from_utf8_lossy(&said.stdout).trim().parse();
         let cpu_us: u64 = cpu_us.map_err(|_| {
-            Error::Unusable(format!("a burner ended with {} and no figure", said.status))
+            Error::Unusable(format!(
+                "the CPU load process ended with {} and did not report its CPU time",
+                said.status
+            ))
         })?;
         let throttled = group.times_throttled()?.saturating_sub(before);
         let wall_us = us(start.elapsed());
@@ -179,7 +182,7 @@ pub fn exhaust(
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .spawn()
-            .map_err(Error::system("start a hog"))?;
+            .map_err(Error::system("start the memory load process"))?;
         // The hog itself may be the one that is killed; then the next one goes on.
         while !dead && !limit.is_over() && matches!(running.try_wait(), Ok(None)) {
             for pid in processes_of(init_pid)? {
@@ -193,7 +196,7 @@ pub fn exhaust(
         }
         // It may be dead already.
         let _ = running.kill();
-        running.wait().map_err(Error::system("wait for a hog"))?;
+        running.wait().map_err(Error::system("wait for the memory load process"))?;
     }
     let oom_kills = group.times_out_of_memory()?.saturating_sub(before);
     Ok(Exhausted {

@@ -27,7 +27,7 @@ impl NodeGroup {
         for (controller, folder) in &groups.folders {
             let path = folder.path.join(node);
             fs::create_dir_all(&path)
-                .map_err(Error::system(format!("make the group {}", path.display())))?;
+                .map_err(Error::system(format!("create the cgroup {}", path.display())))?;
             let version = folder.version;
             folders.insert(*controller, Folder { version, path });
         }
@@ -137,7 +137,10 @@ impl NodeGroup {
     fn folder(&self, controller: Controller) -> Result<&Folder> {
         let found = self.folders.get(&controller);
         found.ok_or_else(|| {
-            Error::Unusable(format!("no control group limits {} here", controller.name()))
+            Error::Unusable(format!(
+                "no cgroup is available to limit {} on this machine",
+                controller.name()
+            ))
         })
     }
 }
@@ -161,7 +164,11 @@ fn number(group: &Path, file: &str) -> Result<u64> {
     let text = read(group, file)?;
     let number = text.trim().parse();
     number.map_err(|_| {
-        Error::Unusable(format!("{}/{file} holds `{}`, not a number", group.display(), text.trim()))
+        Error::Unusable(format!(
+            "{}/{file} contains `{}`, which is not a number",
+            group.display(),
+            text.trim()
+        ))
     })
 }
 
@@ -169,9 +176,8 @@ fn number(group: &Path, file: &str) -> Result<u64> {
 fn column(group: &Path, file: &str, name: &str) -> Result<u64> {
     let text = read(group, file)?;
     let found = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
-    found.ok_or_else(|| {
-        Error::Unusable(format!("{}/{file} does not tell `{name}`", group.display()))
-    })
+    found
+        .ok_or_else(|| Error::Unusable(format!("{}/{file} has no `{name}` entry", group.display())))
 }
 
 #[cfg(test)]
@@ -251,7 +257,7 @@ mod tests {
         );
         assert_eq!(v2.times_out_of_memory().unwrap(), 1);
         let why = v2.times_throttled().unwrap_err().to_string();
-        assert!(why.ends_with("cpu.stat does not tell `nr_throttled`"), "{why}");
+        assert!(why.ends_with("cpu.stat has no `nr_throttled` entry"), "{why}");
     }
 
     #[test]
@@ -259,7 +265,7 @@ mod tests {
         let node = NodeGroup::create(&Groups::default(), "n1").unwrap();
         assert_eq!(
             node.limit_cpu(Some(5)).unwrap_err().to_string(),
-            "no control group limits cpu here"
+            "no cgroup is available to limit cpu on this machine"
         );
         assert!(node.doors().is_empty());
     }

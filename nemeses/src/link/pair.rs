@@ -59,7 +59,8 @@ impl FromStr for Pair {
                 Ok(Pair::new(from, to))
             }
             _ => Err(format!(
-                "`{text}` is not a link; write `n1>n2` or `{CLIENTS}>n2`, with two different ends"
+                "`{text}` is not a valid link; use the form `n1>n2` or `{CLIENTS}>n2`, with two \
+                 different endpoints"
             )),
         }
     }
@@ -91,7 +92,9 @@ mod tests {
     fn refuses_what_is_no_link() {
         for text in ["", "n1", ">n1", "n1>", "n1>n1", "n1>n2>n3"] {
             assert!(
-                text.parse::<Pair>().unwrap_err().starts_with(&format!("`{text}` is not a link"))
+                text.parse::<Pair>()
+                    .unwrap_err()
+                    .starts_with(&format!("`{text}` is not a valid link"))
             );
         }
         assert_eq!("n1>n2".parse(), Ok(Pair::new("n1", "n2")));

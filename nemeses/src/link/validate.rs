@@ -32,7 +32,7 @@ impl Quality {
             ));
         }
         if self.cut_ports.contains(&0) {
-            return Err("`cut_ports` has port 0, which no program uses".into());
+            return Err("`cut_ports` contains 0, which is not a usable port".into());
         }
         Ok(())
     }
@@ -131,6 +131,6 @@ mod tests {
             r#"{"burst":{"enter_ppm":0,"leave_ppm":1,"loss_ppm":1}}"#,
             Err("`burst.enter_ppm` is 0; it must be from 1 to 1000000"),
         );
-        check(r#"{"cut_ports":[0]}"#, Err("`cut_ports` has port 0, which no program uses"));
+        check(r#"{"cut_ports":[0]}"#, Err("`cut_ports` contains 0, which is not a usable port"));
     }
 }

@@ -53,7 +53,9 @@ pub(super) fn open_here(
         BackEnd::Nftables => Box::new(nftables::Nftables::open()?),
         BackEnd::PolicyRules => Box::new(policy_rules::PolicyRules::open()?),
         BackEnd::Switch => {
-            return Err(Error::Unusable("the switch is no back end of a router".into()));
+            return Err(Error::Unusable(
+                "the `switch` network cannot be used as a back end of the kernel's router".into(),
+            ));
         }
     };
     match try_out(opened.as_mut(), n_nodes) {
@@ -77,7 +79,8 @@ fn try_out(back_end: &mut dyn LinkBackEnd, n_nodes: u8) -> Result<()> {
         let standing = back_end.standing()?;
         if !standing.keys().eq(wanted.iter()) {
             return Err(Error::Unusable(format!(
-                "the kernel should have {} cuts, but lists {} or different ones",
+                "installed {} rules that cut links, but the kernel lists a different set of {} \
+                 rules",
                 wanted.len(),
                 standing.len()
             )));

@@ -65,7 +65,9 @@ impl LinkBackEnd for Iptables {
     fn standing(&mut self) -> Result<Standing> {
         let listing = run(&self.save, &["-c", "-t", "filter"], "", PROGRAM_LIMIT)?;
         if !listing.lines().any(|line| line.ends_with(&format!("-A FORWARD -j {CHAIN}"))) {
-            return Err(Error::Unusable(format!("nothing in FORWARD jumps to the chain {CHAIN}")));
+            return Err(Error::Unusable(format!(
+                "the iptables chain FORWARD has no rule that jumps to the chain {CHAIN}"
+            )));
         }
         Ok(listing.lines().filter_map(parse_rule).gather())
     }

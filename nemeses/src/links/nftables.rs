@@ -106,18 +106,18 @@ impl LinkBackEnd for Nftables {
             message(DELETE_RULE, 0).text(RULE_TABLE, TABLE).text(RULE_CHAIN, CHAIN),
         ];
         changes.extend(cuts.iter().map(|&(from, to)| drop_rule(from, to)));
-        self.commit("change the table `squall`", changes)
+        self.commit("change the nftables table `squall`", changes)
     }
 
     fn standing(&mut self) -> Result<Standing> {
         let request = message(GET_RULE, DUMP).text(RULE_TABLE, TABLE).text(RULE_CHAIN, CHAIN);
-        let rules = self.netlink.request("list the table `squall`", request)?;
+        let rules = self.netlink.request("list the nftables table `squall`", request)?;
         Ok(rules.iter().filter_map(parse_rule).gather())
     }
 
     fn remove(&mut self) {
         let _ = self.commit(
-            "remove the table `squall`",
+            "remove the nftables table `squall`",
             vec![message(DELETE_TABLE, 0).text(TABLE_NAME, TABLE)],
         );
     }

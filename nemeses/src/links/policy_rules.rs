@@ -101,7 +101,7 @@ impl PolicyRules {
 
     fn list(&mut self) -> Result<Vec<Rule>> {
         let request = Message::new(libc::RTM_GETRULE, DUMP).fixed(&header(NOP, 0));
-        let replies = self.netlink.request("list policy rules", request)?;
+        let replies = self.netlink.request("list policy routing rules", request)?;
         Ok(replies.iter().filter_map(parse).collect())
     }
 
@@ -110,7 +110,7 @@ impl PolicyRules {
         let flags = if kind == libc::RTM_NEWRULE { CREATE } else { 0 };
         for some in rules.chunks(RULES_PER_DATAGRAM) {
             let messages = some.iter().map(|rule| message(kind, flags, rule)).collect();
-            self.netlink.batch("change policy rules", messages)?;
+            self.netlink.batch("change policy routing rules", messages)?;
         }
         Ok(())
     }
@@ -162,7 +162,8 @@ fn switch_off_reverse_path_filter(interfaces: &Path) -> Result<()> {
             let _ = std::fs::write(&setting, "0");
             if !is_off() {
                 return Err(Error::Unusable(format!(
-                    "{} is not 0 and cannot be changed, so one-way cuts would cut both ways",
+                    "{} is not 0 and cannot be changed, so a one-way partition would block both \
+                     directions",
                     setting.display()
                 )));
             }
@@ -255,7 +256,7 @@ mod tests {
             switch_off_reverse_path_filter(interfaces.path())
                 .unwrap_err()
                 .to_string()
-                .contains("one-way cuts would cut both ways")
+                .contains("a one-way partition would block both directions")
         );
     }
 }

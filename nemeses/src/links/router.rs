@@ -76,7 +76,10 @@ impl Links {
         }
         let reasons: Vec<String> =
             refused.iter().map(|(back_end, reason)| format!("{back_end}: {reason}")).collect();
-        Err(Error::Unusable(format!("no method to cut links works here: {}", reasons.join("; "))))
+        Err(Error::Unusable(format!(
+            "none of the methods for cutting links works on this machine: {}",
+            reasons.join("; ")
+        )))
     }
 
     /// Opens one back end, proved by a try.
@@ -88,7 +91,7 @@ impl Links {
     ) -> Result<Links> {
         let router = router
             .try_clone_to_owned()
-            .map_err(Error::system("keep the router's namespace open"))?;
+            .map_err(Error::system("keep the router's network namespace open"))?;
         let folders = folders.to_vec();
         let (commands, inbox) = sync_channel(1);
         let (opened, outcome) = sync_channel(1);
@@ -115,7 +118,7 @@ impl Links {
             refused: Vec::new(),
             abilities: None,
         };
-        answer(&outcome, "opening the router's links").map(|()| links)
+        answer(&outcome, "setting up the router's links").map(|()| links)
     }
 
     /// Which back end is in use.
@@ -143,7 +146,7 @@ impl Links {
     ) -> Result<&Abilities> {
         let (reply, outcome) = sync_channel(1);
         self.send(Command::Shape(arms.to_vec(), choice, seed, reply))?;
-        let abilities = answer(&outcome, "preparing to degrade links")?;
+        let abilities = answer(&outcome, "setting up link faults")?;
         Ok(self.abilities.insert(abilities))
     }
 
@@ -170,7 +173,7 @@ impl Links {
     pub fn apply_links(&self, links: BTreeMap<AddressPair, Quality>) -> Result<Applied> {
         let (reply, outcome) = sync_channel(1);
         self.send(Command::Apply(links, reply))?;
-        answer(&outcome, "changing the router's links")
+        answer(&outcome, "reconfiguring the router's links")
     }
 
     /// Asks the kernel which cuts stand, and how many packets each dropped since it was applied.
@@ -180,7 +183,7 @@ impl Links {
     pub fn standing(&self) -> Result<Standing> {
         let (reply, outcome) = sync_channel(1);
         self.send(Command::Standing(reply))?;
-        answer(&outcome, "listing the router's cuts")
+        answer(&outcome, "listing the links that the router has cut")
     }
 
     fn send(&self, command: Command) -> Result<()> {
@@ -189,7 +192,7 @@ impl Links {
         // by `ANSWER_LIMIT` is still at work.
         commands
             .try_send(command)
-            .map_err(|_| Error::Unusable("the router's thread is stuck or dead".into()))
+            .map_err(|_| Error::Unusable("the router's thread is stuck or has died".into()))
     }
 }
 
@@ -248,7 +251,7 @@ fn change(
     }
     if let Some(((from, to), _)) = links.iter().find(|(_, quality)| !quality.is_plain_cut()) {
         return Err(Error::Unusable(format!(
-            "the link from {from} to {to} can only be cut, not degraded, on this machine"
+            "this machine can cut the link from {from} to {to} but cannot degrade it"
         )));
     }
     filter.apply(&links.keys().copied().gather())

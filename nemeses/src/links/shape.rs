@@ -179,7 +179,7 @@ impl Shaper {
 
 fn trunk(arms: &mut BTreeMap<Ipv4Addr, Trunk>, address: Ipv4Addr) -> Result<&mut Trunk> {
     arms.get_mut(&address)
-        .ok_or_else(|| Error::Unusable(format!("no arm of the star leads to {address}")))
+        .ok_or_else(|| Error::Unusable(format!("the router has no link to {address}")))
 }
 
 /// Parent and handle of a stage: the first one is below its class, each other one below the one

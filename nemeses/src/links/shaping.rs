@@ -27,7 +27,7 @@ use crate::ordered::Gather;
 
 /// Jitter is a standard deviation, of which an even spread has the square root of three.
 const NETEM_ENDS: &str =
-    "netem ends at a jitter of 1239 ms, and at 2147 ms for packets that are held back";
+    "netem supports at most 1239 ms of jitter, and at most 2147 ms of delay for reordered packets";
 
 /// What makes links bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -98,10 +98,7 @@ impl Abilities {
     /// What is left without packets that are queued to us: what the kernel does by itself.
     #[must_use]
     pub fn without_us(&self) -> Abilities {
-        Abilities {
-            no_queue: Some("queueing packets to Squall is disabled".to_owned()),
-            ..self.clone()
-        }
+        Abilities { no_queue: Some("NFQUEUE is disabled".to_owned()), ..self.clone() }
     }
 
     /// Why a link cannot be given such a quality; `None` if it can.
@@ -135,7 +132,7 @@ impl Abilities {
         } = quality;
         let netem = self.shaping == Shaping::Netem;
         let queue = || match self.shaping {
-            Shaping::Netem => Some("netem does not support it".to_owned()),
+            Shaping::Netem => Some("not supported by netem".to_owned()),
             Shaping::Emulated => self.no_queue.clone(),
         };
         let emulator = if netem { None } else { self.no_queue.clone() };
@@ -148,13 +145,17 @@ impl Abilities {
         let by_queue = flap.is_some() || stall.is_some() || *duplicate_ppm > 0;
         [
             // Any back end cuts.
-            (filters && !quality.is_plain_cut(), self.no_filters.clone(), "the packet filter"),
-            (rate.is_some(), self.no_buckets.clone(), "token buckets"),
-            (*loss_ppm > 0 && !netem, self.no_filters.clone(), "losses by the packet filter"),
-            (by_netem, emulator, "packets queued to Squall (NFQUEUE)"),
-            (by_queue, queue(), "gates and duplicates"),
-            (*corrupt_past_checksum_ppm > 0, queue(), "forgeries"),
-            (is_beyond_netem(quality), netem.then(|| NETEM_ENDS.to_owned()), "long jitter"),
+            (filters && !quality.is_plain_cut(), self.no_filters.clone(), "packet filter rules"),
+            (rate.is_some(), self.no_buckets.clone(), "bandwidth limits (token buckets)"),
+            (
+                *loss_ppm > 0 && !netem,
+                self.no_filters.clone(),
+                "packet loss through the packet filter",
+            ),
+            (by_netem, emulator, "emulating netem with NFQUEUE"),
+            (by_queue, queue(), "flapping, stalled or duplicating links"),
+            (*corrupt_past_checksum_ppm > 0, queue(), "corruption with a valid checksum"),
+            (is_beyond_netem(quality), netem.then(|| NETEM_ENDS.to_owned()), "large jitter"),
         ]
     }
 }
@@ -321,7 +322,7 @@ mod tests {
         let twice = Quality { duplicate_ppm: 5, ..slow() };
         assert_eq!(
             netem.refuses(&twice).as_deref(),
-            Some("gates and duplicates: netem does not support it")
+            Some("flapping, stalled or duplicating links: not supported by netem")
         );
         assert_eq!(Abilities::of(Shaping::Emulated).refuses(&twice), None);
         let wide = Quality { delay_us: 5_000_000, jitter_us: 5_000_000, ..Quality::default() };
@@ -341,12 +342,12 @@ mod tests {
         assert_eq!((poor.refuses(&narrow), poor.refuses(&Quality::cut())), (None, None));
         assert_eq!(
             poor.refuses(&slow()).as_deref(),
-            Some("packets queued to Squall (NFQUEUE): no queue")
+            Some("emulating netem with NFQUEUE: no queue")
         );
         let lossy = Quality { loss_ppm: 5, ..Quality::default() };
         assert_eq!(
             poor.refuses(&lossy).as_deref(),
-            Some("losses by the packet filter: no iptables")
+            Some("packet loss through the packet filter: no iptables")
         );
         assert!(poor.refuses(&lossy.with(&Quality::cut())).is_some());
     }

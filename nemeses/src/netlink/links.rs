@@ -34,7 +34,7 @@ impl Netlink {
         let request = Message::new(libc::RTM_GETLINK, 0)
             .fixed(&link(ANY_INDEX, 0, 0))
             .text(libc::IFLA_IFNAME, name);
-        let replies = self.request(&format!("find link `{name}`"), request)?;
+        let replies = self.request(&format!("find the network interface `{name}`"), request)?;
         let index = replies
             .iter()
             .find(|reply| reply.kind == libc::RTM_NEWLINK)
@@ -42,7 +42,7 @@ impl Netlink {
         match index {
             Some(&[a, b, c, d]) => Ok(u32::from_ne_bytes([a, b, c, d])),
             _ => Err(Error::Unusable(format!(
-                "the kernel's answer about link `{name}` has no index"
+                "the kernel's response for the network interface `{name}` has no interface index"
             ))),
         }
     }
@@ -68,7 +68,7 @@ impl Netlink {
                     })
                 })
             });
-        self.request(&format!("make veth pair `{name}` - `{peer}`"), request)?;
+        self.request(&format!("create the veth pair `{name}` - `{peer}`"), request)?;
         Ok(())
     }
 
@@ -79,7 +79,10 @@ impl Netlink {
     pub fn set_link(&mut self, index: u32, up: bool) -> Result<()> {
         let request =
             Message::new(libc::RTM_NEWLINK, 0).fixed(&link(index, if up { UP } else { 0 }, UP));
-        self.request(&format!("set link {index} {}", if up { "up" } else { "down" }), request)?;
+        self.request(
+            &format!("set network interface {index} {}", if up { "up" } else { "down" }),
+            request,
+        )?;
         Ok(())
     }
 
@@ -91,7 +94,10 @@ impl Netlink {
         let request = Message::new(libc::RTM_NEWLINK, 0)
             .fixed(&link(index, 0, 0))
             .u32(libc::IFLA_TXQLEN, n_packets);
-        self.request(&format!("give link {index} a queue of {n_packets} packets"), request)?;
+        self.request(
+            &format!("set the queue length of network interface {index} to {n_packets} packets"),
+            request,
+        )?;
         Ok(())
     }
 
@@ -105,7 +111,7 @@ impl Netlink {
         let request = Message::new(libc::RTM_NEWLINK, 0)
             .fixed(&link(index, 0, 0))
             .u32(ATTRIBUTE_LARGE_SEND, packets);
-        self.request(&format!("give link {index} large sends of {packets} packets"), request)?;
+        self.request(&format!("set the segmentation offload limit of network interface {index} to {packets} packets"), request)?;
         Ok(())
     }
 
@@ -119,7 +125,10 @@ impl Netlink {
             .fixed(&[libc::AF_INET as u8, prefix_bits, 0, libc::RT_SCOPE_UNIVERSE, i0, i1, i2, i3])
             .address(libc::IFA_LOCAL, address)
             .address(libc::IFA_ADDRESS, address);
-        self.request(&format!("add address {address}/{prefix_bits} to link {index}"), request)?;
+        self.request(
+            &format!("add the address {address}/{prefix_bits} to network interface {index}"),
+            request,
+        )?;
         Ok(())
     }
 
@@ -132,7 +141,7 @@ impl Netlink {
             .fixed(&route(32, libc::RT_SCOPE_LINK, 0))
             .address(libc::RTA_DST, host)
             .u32(libc::RTA_OIF, index);
-        self.request(&format!("route {host} out of link {index}"), request)?;
+        self.request(&format!("add a route to {host} on network interface {index}"), request)?;
         Ok(())
     }
 
@@ -151,7 +160,10 @@ impl Netlink {
             .address(libc::RTA_DST, network)
             .address(libc::RTA_GATEWAY, gateway)
             .u32(libc::RTA_OIF, index);
-        self.request(&format!("route {network}/{bits} to {gateway} out of link {index}"), request)?;
+        self.request(
+            &format!("add a route to {network}/{bits} via {gateway} on network interface {index}"),
+            request,
+        )?;
         Ok(())
     }
 
@@ -192,7 +204,10 @@ impl Netlink {
             .fixed(&route(0, libc::RT_SCOPE_UNIVERSE, ON_LINK))
             .address(libc::RTA_GATEWAY, gateway)
             .u32(libc::RTA_OIF, index);
-        self.request(&format!("route everything to {gateway} out of link {index}"), request)?;
+        self.request(
+            &format!("add a default route via {gateway} on network interface {index}"),
+            request,
+        )?;
         Ok(())
     }
 }
@@ -230,7 +245,7 @@ fn route(destination_bits: u8, scope: u8, flags: u32) -> [u8; 12] {
 pub(super) fn check_name(name: &str) -> Result<()> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains('\0') {
         return Err(Error::Unusable(format!(
-            "link name {name:?} must have 1 to {NAME_BYTES_MAX} bytes"
+            "the network interface name {name:?} must be 1 to {NAME_BYTES_MAX} bytes long"
         )));
     }
     Ok(())

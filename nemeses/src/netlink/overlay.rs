@@ -76,7 +76,7 @@ impl Netlink {
                         .attribute(VXLAN_DESTINATION_PORT, &VXLAN_PORT.to_be_bytes())
                 })
             });
-        self.request(&format!("make the VXLAN device `{name}`"), request)?;
+        self.request(&format!("create the VXLAN device `{name}`"), request)?;
         let index = self.index(name)?;
         self.set_link(index, true)?;
         self.add_address(index, own.address, bits)?;
@@ -95,12 +95,15 @@ impl Netlink {
             .fixed(&neighbour(libc::AF_INET, 0))
             .address(NEIGHBOUR_DESTINATION, peer.address)
             .attribute(NEIGHBOUR_MAC, &peer.mac());
-        self.request(&format!("enter {} as a neighbour", peer.address), address)?;
+        self.request(&format!("add a neighbour entry for {}", peer.address), address)?;
         let place = Message::new(libc::RTM_NEWNEIGH, CREATE | EXCLUSIVE)
             .fixed(&neighbour(libc::AF_BRIDGE, FLAG_SELF))
             .address(NEIGHBOUR_DESTINATION, peer.underlay)
             .attribute(NEIGHBOUR_MAC, &peer.mac());
-        self.request(&format!("enter {} behind {}", peer.address, peer.underlay), place)?;
+        self.request(
+            &format!("add a VXLAN forwarding entry for {} via {}", peer.address, peer.underlay),
+            place,
+        )?;
         Ok(())
     }
 }

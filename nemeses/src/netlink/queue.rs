@@ -97,7 +97,7 @@ impl PacketQueue {
             Some(packet) => verdict.attribute(PAYLOAD, packet),
             None => verdict,
         };
-        self.netlink.tell("let a queued packet go", verdict)
+        self.netlink.tell("release a queued packet", verdict)
     }
 
     /// Drops a packet.

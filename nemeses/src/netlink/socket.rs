@@ -173,7 +173,7 @@ impl Netlink {
     /// [`Netlink::receive`] does not wait.
     pub(crate) fn stream(&self) -> Result<()> {
         enable(&self.socket, libc::NETLINK_NO_ENOBUFS)
-            .map_err(Error::system("switch off the errors of a full netlink socket"))
+            .map_err(Error::system("disable overflow errors on a netlink socket"))
     }
 
     /// What the kernel sent by itself; nothing if there is nothing.
@@ -206,12 +206,13 @@ impl Netlink {
                 Err(nix::Error::EINTR) => continue,
                 Err(nix::Error::EAGAIN) => {
                     return Err(Error::Late {
-                        what: format!("the kernel's answer to {what}"),
+                        what: format!("the kernel's response to the request to {what}"),
                         limit_ms: ANSWER_LIMIT.as_millis() as u64,
                     });
                 }
-                other => other
-                    .map_err(Error::system(format!("receive the kernel's answer to {what}")))?,
+                other => other.map_err(Error::system(format!(
+                    "receive the kernel's response to the request to {what}"
+                )))?,
             };
             for reply in wire::messages(&piece[..length]) {
                 if reply.sequence.wrapping_sub(first) > awaited.wrapping_sub(first) {
@@ -276,9 +277,10 @@ mod tests {
         let mut netlink = Netlink::open().unwrap();
         let error = netlink.index("no-such-link").unwrap_err();
         assert!(
-            error
-                .to_string()
-                .starts_with("kernel refused to find link `no-such-link`: No such device"),
+            error.to_string().starts_with(
+                "the kernel refused to find the network interface `no-such-link`: No such \
+                     device"
+            ),
             "{error}"
         );
         netlink.index("lo").unwrap();

@@ -154,7 +154,7 @@ impl Netlink {
         let request = Message::new(libc::RTM_NEWQDISC, CREATE | REPLACE)
             .fixed(&place(link, handle, parent, 0));
         let request = qdisc.describe(request);
-        self.request(&format!("set qdisc {} of link {link}", qdisc.kind()), request)?;
+        self.request(&format!("set qdisc {} on network interface {link}", qdisc.kind()), request)?;
         Ok(())
     }
 
@@ -165,7 +165,7 @@ impl Netlink {
     pub fn delete_qdisc(&mut self, link: u32, parent: Handle) -> Result<()> {
         let request =
             Message::new(libc::RTM_DELQDISC, 0).fixed(&place(link, Handle::ANY, parent, 0));
-        self.request(&format!("delete a qdisc of link {link}"), request)?;
+        self.request(&format!("delete a qdisc from network interface {link}"), request)?;
         Ok(())
     }
 
@@ -183,7 +183,7 @@ impl Netlink {
                     .attribute(HTB_RATE64, &FREE_BYTES_PER_S.to_ne_bytes())
                     .attribute(HTB_CEIL64, &FREE_BYTES_PER_S.to_ne_bytes())
             });
-        self.request(&format!("add a class of link {link}"), request)?;
+        self.request(&format!("add a traffic class to network interface {link}"), request)?;
         Ok(())
     }
 
@@ -207,7 +207,10 @@ impl Netlink {
                     .attribute(U32_CLASS, &class.0.to_ne_bytes())
                     .attribute(U32_SELECTOR, &selector(source))
             });
-        self.request(&format!("add a filter of link {link} for {source}"), request)?;
+        self.request(
+            &format!("add a traffic filter to network interface {link} for {source}"),
+            request,
+        )?;
         Ok(())
     }
 
@@ -222,7 +225,7 @@ impl Netlink {
             parent,
             filter(preference),
         ));
-        self.request(&format!("delete a filter of link {link}"), request)?;
+        self.request(&format!("delete a traffic filter from network interface {link}"), request)?;
         Ok(())
     }
 }

@@ -73,7 +73,7 @@ impl Forwarder {
     pub(super) fn run(mut self) {
         // By default the kernel wakes us up to 50 us late, to save power.
         if let Err(error) = nix::sys::prctl::set_timerslack(1) {
-            tracing::warn!(%error, "delays will be up to 50 us too long");
+            tracing::warn!(%error, "cannot reduce the timer slack; packet delays may be up to 50 us too long");
         }
         let mut frame = vec![0; FRAME_BYTES];
         loop {
@@ -81,7 +81,7 @@ impl Forwarder {
                 Ok(ready) => ready,
                 Err(Errno::INTR) => continue,
                 Err(error) => {
-                    tracing::error!(%error, "the switch stops: it cannot wait for packets");
+                    tracing::error!(%error, "the switch stopped because it cannot poll for packets");
                     return;
                 }
             };
@@ -134,7 +134,7 @@ impl Forwarder {
                 Ok(bytes) => bytes,
                 Err(Errno::AGAIN | Errno::INTR) => return true,
                 Err(error) => {
-                    tracing::warn!(place, %error, "an end's device is gone");
+                    tracing::warn!(place, %error, "the TUN device of a network endpoint has disappeared");
                     self.devices.0[place] = None;
                     return true;
                 }

@@ -130,7 +130,7 @@ impl Switch {
         let open = |end: &End| tun::open(&end.namespace, end.address, gateway).map(Some);
         let devices = ends.iter().map(open).collect::<Result<Vec<_>>>()?;
         let bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
-            .map_err(Error::system("make an eventfd"))?;
+            .map_err(Error::system("create an eventfd"))?;
         let heard = bell.try_clone().map_err(Error::system("duplicate an eventfd"))?;
         let (commands, inbox) = sync_channel(4);
         let (called, origin) = (Arc::new(AtomicBool::new(false)), Instant::now());
@@ -170,7 +170,7 @@ impl Switch {
             table.set(self.place(&pair.from)?, self.place(&pair.to)?, quality);
         }
         let n_reset =
-            self.ask("changing the links", |reply| Command::Turn(Arc::new(table), reply))?;
+            self.ask("reconfiguring the links", |reply| Command::Turn(Arc::new(table), reply))?;
         Ok(Turned { n_reset, took: start.elapsed() })
     }
 
@@ -203,7 +203,7 @@ impl Switch {
         let own_ns = u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let capture =
             Capture::create(folder, &self.ids, now_ns.cast_signed() - own_ns.cast_signed())?;
-        self.ask("starting to write packets", |reply| Command::Capture(Some(capture), reply))?;
+        self.ask("starting the packet capture", |reply| Command::Capture(Some(capture), reply))?;
         Ok(self.ids.iter().map(|id| pcap::file(folder, id)).collect())
     }
 
@@ -213,7 +213,8 @@ impl Switch {
     /// # Errors
     /// If the thread is dead.
     pub fn stop_capture(&self) -> Result<u64> {
-        let capture = self.ask("ending to write packets", |reply| Command::Capture(None, reply))?;
+        let capture =
+            self.ask("stopping the packet capture", |reply| Command::Capture(None, reply))?;
         Ok(capture.map_or(0, |capture| capture.n_missed()))
     }
 
@@ -239,7 +240,9 @@ impl Switch {
             })
         };
         let bound_ns = u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX);
-        self.ask("being asked to ask", |reply| Command::Ask(Arc::new(by_name), bound_ns, reply))
+        self.ask("installing a packet trigger", |reply| {
+            Command::Ask(Arc::new(by_name), bound_ns, reply)
+        })
     }
 
     /// Lets a held packet go, and those behind it: they meet their link as it is now. `None` if the
@@ -248,7 +251,7 @@ impl Switch {
     /// # Errors
     /// If the thread is dead.
     pub fn release(&self, number: u64) -> Result<Option<Released>> {
-        self.ask("letting a packet go", |reply| Command::Release(number, reply))
+        self.ask("releasing a held packet", |reply| Command::Release(number, reply))
     }
 
     /// The seed of its chance.
@@ -261,7 +264,7 @@ impl Switch {
         let found = self.ids.iter().position(|known| known == id);
         found.ok_or_else(|| {
             Error::Unusable(format!(
-                "the switch has no end called `{id}`; it has {}",
+                "the switch has no endpoint named `{id}`; its endpoints are {}",
                 self.ids.join(", ")
             ))
         })

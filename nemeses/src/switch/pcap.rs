@@ -60,7 +60,7 @@ impl Capture {
         let writer = thread::Builder::new()
             .name("pcap".into())
             .spawn(move || write_all(files, &packets))
-            .map_err(Error::system("start the thread that writes packets"))?;
+            .map_err(Error::system("start the packet capture thread"))?;
         Ok(Capture { queue: Some(queue), writer: Some(writer), n_missed: 0, ahead_ns })
     }
 
@@ -83,12 +83,12 @@ impl Drop for Capture {
     fn drop(&mut self) {
         self.queue = None;
         match self.writer.take().map(JoinHandle::join) {
-            Some(Ok(Err(error))) => tracing::warn!(%error, "packets could not be written"),
-            Some(Err(_)) => tracing::warn!("the thread that wrote packets panicked"),
+            Some(Ok(Err(error))) => tracing::warn!(%error, "cannot write the captured packets"),
+            Some(Err(_)) => tracing::warn!("the packet capture thread panicked"),
             Some(Ok(Ok(()))) | None => {}
         }
         if self.n_missed > 0 {
-            tracing::warn!(missed = self.n_missed, "packets are missing in the pcap files");
+            tracing::warn!(missed = self.n_missed, "some packets are missing from the pcap files");
         }
     }
 }

@@ -69,7 +69,7 @@ pub fn can_open() -> Result<()> {
 /// As [`open`].
 fn open_device(name: &str) -> Result<OwnedFd> {
     let device = open_file()?;
-    configure(&device, name).map_err(Error::system(format!("make a TUN device `{name}`")))?;
+    configure(&device, name).map_err(Error::system(format!("create the TUN device `{name}`")))?;
     Ok(device)
 }
 

@@ -52,12 +52,13 @@ impl TargetChoice {
             }
             TargetChoice::Candidate => match &roles.candidate {
                 Some(candidate) => fit(candidate, "candidate"),
-                None => Err(Skipped("no node is a candidate".into())),
+                None => Err(Skipped("no node is an election candidate".into())),
             },
             TargetChoice::Newest { order } => match roles.logs.values().max() {
                 Some(newest) => {
                     let is_older = |node: &str| {
-                        (roles.logs.get(node) != Some(newest)).then_some("not the newest")
+                        (roles.logs.get(node) != Some(newest))
+                            .then_some("not the node with the most recent log")
                     };
                     first_fit(order, |node| is_older(node).or_else(|| unfit(node)))
                 }
@@ -65,7 +66,11 @@ impl TargetChoice {
             },
             TargetChoice::Source => match &roles.source {
                 Some(source) => fit(source, "source"),
-                None => Err(Skipped("the fault was not triggered by an event on a node".into())),
+                None => Err(Skipped(
+                    "the fault targets the node on which its trigger occurred, but it was not \
+                     triggered by an event on a node"
+                        .into(),
+                )),
             },
             TargetChoice::Coordinator { order, .. } => {
                 match roles.key.as_ref().ok_or_else(no_key)?.coordinator.as_ref() {
@@ -179,7 +184,7 @@ impl Several {
         unfit: impl Fn(&str) -> Option<&'static str>,
     ) -> Result<Vec<String>, Skipped> {
         if n == 0 {
-            return Err(Skipped("the cluster is too small for a minority".into()));
+            return Err(Skipped("the cluster is too small to have a minority".into()));
         }
         let (mut nodes, without) = match self.leader {
             None => (Vec::new(), None),
@@ -188,7 +193,7 @@ impl Several {
         };
         let mut passed_over = None;
         for node in with_newcomers(&self.order, scene.nodes) {
-            let is_out = scene.now.removed.contains(&node).then_some("not a member now");
+            let is_out = scene.now.removed.contains(&node).then_some("not currently a member");
             let is_leader = || (without == Some(&node)).then_some("the leader");
             match is_out.or_else(|| unfit(&node)).or_else(is_leader) {
                 _ if nodes.contains(&node) || nodes.len() == n => {}
@@ -201,7 +206,7 @@ impl Several {
         if nodes.len() < n {
             let (n_fit, why) = (nodes.len(), passed_over.unwrap_or_default());
             return Err(Skipped(format!(
-                "the fault needs {n} nodes at once, but only {n_fit} can be hit{why}"
+                "the fault needs {n} nodes at once, but only {n_fit} can be targeted{why}"
             )));
         }
         Ok(nodes)
@@ -226,7 +231,7 @@ fn again(
 }
 
 fn leader(roles: &Roles) -> Result<&String, Skipped> {
-    let nobody = || Skipped("no node says that it is the leader".into());
+    let nobody = || Skipped("no node reports itself as the leader".into());
     roles.leader.as_ref().ok_or_else(nobody)
 }
 
@@ -238,7 +243,7 @@ pub(crate) fn first_fit(
     fit.cloned().ok_or_else(|| {
         let why = order.first().and_then(|node| unfit(node)).unwrap_or("unknown");
         Skipped(format!(
-            "no node can be hit: {} is {why}",
+            "no node can be targeted: {} is {why}",
             order.first().map_or("nobody", String::as_str)
         ))
     })
@@ -255,7 +260,11 @@ pub(crate) fn unless_down(now: &State) -> impl Fn(&str) -> Option<&'static str> 
 
 /// Why a node is not taken out of the members: who joined by a fault leaves with it.
 pub(crate) fn unless_spare(now: &State) -> impl Fn(&str) -> Option<&'static str> {
-    |node| now.joined.contains(node).then_some("a spare node, which leaves by itself")
+    |node| {
+        now.joined
+            .contains(node)
+            .then_some("a spare node, which is removed when the fault that added it is healed")
+    }
 }
 
 /// Why a node cannot be paused.
@@ -266,13 +275,13 @@ pub(crate) fn unless_down_or_paused(now: &State) -> impl Fn(&str) -> Option<&'st
 /// Refuses a choice among no nodes, or among nodes that do not exist or stand there twice.
 pub(crate) fn check_choice(target: &TargetChoice, nodes: &[String]) -> Result<(), String> {
     if target.order().is_some_and(<[String]>::is_empty) {
-        return Err("`order` is empty, so no node can be hit".into());
+        return Err("`order` is empty, so no node can be targeted".into());
     }
     check_names(target.names(), nodes)?;
     let Some(word) = target.several() else { return Ok(()) };
     if target.n_hit(nodes.len()) == 0 {
         return Err(format!(
-            "{} nodes are too few for a `{word}`; it needs at least 3",
+            "a cluster of {} nodes is too small for the target `{word}`, which needs at least 3",
             nodes.len()
         ));
     }
@@ -286,7 +295,7 @@ pub(crate) fn check_names(names: &[String], nodes: &[String]) -> Result<(), Stri
     }
     let different: BTreeSet<&String> = names.iter().gather();
     if different.len() != names.len() {
-        return Err(format!("{} names a node twice", names.join(", ")));
+        return Err(format!("the list {} contains the same node twice", names.join(", ")));
     }
     Ok(())
 }
@@ -295,6 +304,10 @@ pub(crate) fn check_names(names: &[String], nodes: &[String]) -> Result<(), Stri
 pub(crate) fn check_all(order: &[String], nodes: &[String]) -> Result<(), String> {
     match order.len() == nodes.len() {
         true => Ok(()),
-        false => Err(format!("`order` names {} of {} nodes", order.len(), nodes.len())),
+        false => Err(format!(
+            "`order` must list every node, but it lists {} of {} nodes",
+            order.len(),
+            nodes.len()
+        )),
     }
 }

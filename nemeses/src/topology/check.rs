@@ -27,17 +27,17 @@ impl Topology {
         }
         if self.racks.len() > RACKS_MAX {
             return Err(format!(
-                "`racks`: {} racks; a topology has at most {RACKS_MAX}",
+                "`racks` lists {} racks; a topology can have at most {RACKS_MAX}",
                 self.racks.len()
             ));
         }
         if !(1..=SPINES_MAX).contains(&self.spines) {
-            return Err(format!("`spines` is {}; a topology has 1 to {SPINES_MAX}", self.spines));
+            return Err(format!("`spines` is {}; it must be from 1 to {SPINES_MAX}", self.spines));
         }
         for (_, us, name, _) in self.latencies() {
             if us > LATENCY_US_MAX {
                 return Err(format!(
-                    "`latency_us`: {us} between {name}; it must be at most {LATENCY_US_MAX}"
+                    "`latency_us` is {us} between {name}; it must be at most {LATENCY_US_MAX}"
                 ));
             }
         }
@@ -55,13 +55,14 @@ impl Topology {
         let placed: BTreeSet<&String> = self.racks.iter().flat_map(|rack| &rack.nodes).gather();
         if let Some(stranger) = placed.iter().find(|node| !nodes.contains(node)) {
             return Err(format!(
-                "the topology has a node `{stranger}`, but the cluster has {} nodes: n1 to n{}",
+                "the topology lists the node `{stranger}`, but the cluster has only {} nodes: n1 \
+                 to n{}",
                 nodes.len(),
                 nodes.len()
             ));
         }
         match nodes.iter().find(|node| !placed.contains(node)) {
-            Some(missing) => Err(format!("node `{missing}` is missing in the topology")),
+            Some(missing) => Err(format!("node `{missing}` is missing from the topology")),
             None => Ok(()),
         }
     }
@@ -78,7 +79,7 @@ impl Topology {
         };
         let idle = self.latencies().into_iter().filter(|(tier, us, ..)| *us > 0 && !divides(*tier));
         idle.map(|(_, us, name, which)| {
-            format!("`latency_us`: {us} between {name}, but this topology does not have {which}")
+            format!("`latency_us` is {us} between {name}, but this topology does not have {which}")
         })
         .collect()
     }
@@ -97,8 +98,8 @@ impl Topology {
     /// to be that far apart.
     fn latencies(&self) -> [(Tier, u64, &'static str, &'static str); 3] {
         [
-            (Tier::Rack, self.latency.racks, "racks", "two racks of one zone"),
-            (Tier::Zone, self.latency.zones, "zones", "two zones of one region"),
+            (Tier::Rack, self.latency.racks, "racks", "two racks in the same zone"),
+            (Tier::Zone, self.latency.zones, "zones", "two zones in the same region"),
             (Tier::Region, self.latency.regions, "regions", "two regions"),
         ]
     }
@@ -121,7 +122,7 @@ impl Topology {
                 self.racks[..*place].iter().any(|earlier| earlier.name == rack.name)
             });
             return Err(format!(
-                "two racks are called `{}`",
+                "two racks are named `{}`",
                 twice.map_or("", |(_, rack)| &rack.name)
             ));
         }
@@ -130,7 +131,7 @@ impl Topology {
             let region = regions.entry(&rack.zone).or_insert(&rack.region);
             if *region != rack.region {
                 return Err(format!(
-                    "zone `{}` is in region `{region}` and in region `{}`",
+                    "zone `{}` is in both region `{region}` and region `{}`",
                     rack.zone, rack.region
                 ));
             }
@@ -144,14 +145,14 @@ impl Topology {
         }
         if self.n_nodes() > NODES_MAX {
             return Err(format!(
-                "the topology has {} nodes; a cluster has 1 to {NODES_MAX}",
+                "the topology has {} nodes; a cluster must have 1 to {NODES_MAX}",
                 self.n_nodes()
             ));
         }
         let mut seen = BTreeSet::new();
         let mut nodes = self.racks.iter().flat_map(|rack| &rack.nodes);
         match nodes.find(|node| !seen.insert(*node)) {
-            Some(twice) => Err(format!("node `{twice}` is given twice")),
+            Some(twice) => Err(format!("node `{twice}` is listed twice")),
             None => Ok(()),
         }
     }
@@ -165,6 +166,7 @@ fn check_name(name: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "`{name}` is not a name of a domain: 1 to 32 small letters, digits and hyphens, and not `{CLIENTS}`"
+        "`{name}` is not a valid name for a failure domain; use 1 to 32 lowercase letters, digits \
+         and hyphens (`{CLIENTS}` is reserved)"
     ))
 }

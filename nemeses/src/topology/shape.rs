@@ -30,7 +30,8 @@ impl FromStr for Shape {
     fn from_str(text: &str) -> Result<Shape, String> {
         let form = || {
             format!(
-                "`{text}` is not a topology; write RACKSxNODES, such as 3x2 for three racks of two nodes, or ZONESxRACKSxNODES, or REGIONSxZONESxRACKSxNODES"
+                "`{text}` is not a valid topology; use RACKSxNODES (for example 3x2, three racks \
+                 of two nodes each), ZONESxRACKSxNODES or REGIONSxZONESxRACKSxNODES"
             )
         };
         let digits =
@@ -46,17 +47,23 @@ impl FromStr for Shape {
             *factor = part.parse().unwrap_or(u32::MAX);
         }
         if own.contains(&0) {
-            return Err(format!("`{text}` has a 0; write at least 1 everywhere"));
+            return Err(format!(
+                "the topology `{text}` contains a 0; every number must be at least 1"
+            ));
         }
         let [regions, zones, racks, nodes] = factors;
         let n_racks =
             u64::from(regions).saturating_mul(u64::from(zones)).saturating_mul(u64::from(racks));
         let n_nodes = n_racks.saturating_mul(u64::from(nodes));
         if n_racks > RACKS_MAX as u64 {
-            return Err(format!("`{text}` has too many racks; a topology has at most {RACKS_MAX}"));
+            return Err(format!(
+                "`{text}` has too many racks; a topology can have at most {RACKS_MAX}"
+            ));
         }
         if n_nodes > NODES_MAX as u64 {
-            return Err(format!("`{text}` has {n_nodes} nodes; a cluster has 1 to {NODES_MAX}"));
+            return Err(format!(
+                "`{text}` has {n_nodes} nodes; a cluster must have 1 to {NODES_MAX}"
+            ));
         }
         Ok(Shape { regions, zones, racks, nodes })
     }

@@ -96,19 +96,22 @@ impl FromStr for Cidr {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Cidr, String> {
-        let form = || format!("`{text}` is not a network; write it as 10.77.0.0/16");
+        let form =
+            || format!("`{text}` is not a valid network; use CIDR notation, such as 10.77.0.0/16");
         let (network, bits) = text.split_once('/').ok_or_else(form)?;
         let network: Ipv4Addr = network.parse().map_err(|_| form())?;
         let digits =
             !bits.is_empty() && bits.len() <= 2 && bits.bytes().all(|byte| byte.is_ascii_digit());
         let bits: u8 = bits.parse().ok().filter(|_| digits).ok_or_else(form)?;
         if !(8..=30).contains(&bits) {
-            return Err(format!("`{text}` is not between /8 and /30"));
+            return Err(format!("the prefix length of `{text}` must be between /8 and /30"));
         }
         let mask = u32::MAX << (32 - bits);
         let inside = Ipv4Addr::from_bits(network.to_bits() & mask);
         if inside != network {
-            return Err(format!("`{text}` has bits beyond /{bits}; write {inside}/{bits}"));
+            return Err(format!(
+                "`{text}` has host bits set after the /{bits} prefix; use {inside}/{bits}"
+            ));
         }
         let odd = network.is_loopback()
             || network.is_multicast()
@@ -117,7 +120,8 @@ impl FromStr for Cidr {
             || network.octets()[0] >= 240;
         if odd {
             return Err(format!(
-                "`{text}` is not a private network; use a part of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16"
+                "`{text}` is not a private network; use a subnet of 10.0.0.0/8, 172.16.0.0/12 or \
+                 192.168.0.0/16"
             ));
         }
         Ok(Cidr { network, bits })
@@ -156,7 +160,8 @@ impl AddressPlan {
         let bits = u32::from(cidr.bits) + n_subnets.next_power_of_two().trailing_zeros();
         let too_small = |what: &str, n: usize| {
             format!(
-                "`cidr` {cidr} is too small: {what} needs room for {n} hosts, which none of its {n_subnets} subnets of /{bits} has"
+                "`cidr` {cidr} is too small: {what} needs {n} host addresses, which do not fit \
+                 into any of the {n_subnets} subnets of size /{bits}"
             )
         };
         let fullest = topology.racks.iter().rev().max_by_key(|rack| rack.nodes.len());
@@ -171,7 +176,7 @@ impl AddressPlan {
             return Err(too_small(&format!("rack `{name}`"), in_rack));
         }
         if room < at_border as u64 {
-            return Err(too_small("the border with the spines", at_border));
+            return Err(too_small("the subnet for the border router and the spines", at_border));
         }
         let racks: Vec<Cidr> = (0..n_subnets - 1).map(subnet).collect();
         let border = subnet(n_subnets - 1);

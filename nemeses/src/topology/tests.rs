@@ -60,18 +60,18 @@ fn what_is_no_shape_is_refused_with_the_form() {
     ] {
         let error = rubbish.parse::<Shape>().unwrap_err();
         assert!(
-            error.starts_with(&format!("`{rubbish}` is not a topology; write RACKSxNODES")),
+            error.starts_with(&format!("`{rubbish}` is not a valid topology; use RACKSxNODES")),
             "{error}"
         );
     }
     for (shape, expected) in [
-        ("0x2", "`0x2` has a 0; write at least 1 everywhere"),
-        ("3x0", "`3x0` has a 0; write at least 1 everywhere"),
-        ("10x11", "`10x11` has 110 nodes; a cluster has 1 to 100"),
-        ("33x1", "`33x1` has too many racks; a topology has at most 32"),
+        ("0x2", "the topology `0x2` contains a 0; every number must be at least 1"),
+        ("3x0", "the topology `3x0` contains a 0; every number must be at least 1"),
+        ("10x11", "`10x11` has 110 nodes; a cluster must have 1 to 100"),
+        ("33x1", "`33x1` has too many racks; a topology can have at most 32"),
         (
             "99999999999999999999x2",
-            "`99999999999999999999x2` has too many racks; a topology has at most 32",
+            "`99999999999999999999x2` has too many racks; a topology can have at most 32",
         ),
     ] {
         assert_eq!(shape.parse::<Shape>().unwrap_err(), expected);
@@ -109,23 +109,22 @@ fn a_table_that_makes_no_sense_is_refused_by_the_word_at_fault() {
     check("{}", "a topology needs `racks`");
     check("7", "a shape such as \"3x2\", or a table");
     check(r#"{"shape":"3x2","rack":[]}"#, "unknown field `rack`");
-    check(
-        r#"{"shape":"3x2","racks":[{"name":"a","nodes":["n1"]}]}"#,
-        "either a `shape` or `racks`",
-    );
-    check(r#"{"shape":"3x2","spines":0}"#, "`spines` is 0; a topology has 1 to 8");
+    check(r#"{"shape":"3x2","racks":[{"name":"a","nodes":["n1"]}]}"#, "either `shape` or `racks`");
+    check(r#"{"shape":"3x2","spines":0}"#, "`spines` is 0; it must be from 1 to 8");
     check(r#"{"shape":"3x2","latency_us":{"regions":10000001}}"#, "10000001 between regions");
     for (shape, tier, which) in [
-        ("3x2", "zones", "two zones of one region"),
-        ("1x3", "racks", "two racks of one zone"),
-        ("3x1x2", "racks", "two racks of one zone"),
-        ("2x1x2x2", "zones", "two zones of one region"),
+        ("3x2", "zones", "two zones in the same region"),
+        ("1x3", "racks", "two racks in the same zone"),
+        ("3x1x2", "racks", "two racks in the same zone"),
+        ("2x1x2x2", "zones", "two zones in the same region"),
         ("2x2x2", "regions", "two regions"),
     ] {
         let table = format!(r#"{{"shape":"{shape}","latency_us":{{"{tier}":5000}}}}"#);
         check(
             &table,
-            &format!("`latency_us`: 5000 between {tier}, but this topology does not have {which}"),
+            &format!(
+                "`latency_us` is 5000 between {tier}, but this topology does not have {which}"
+            ),
         );
     }
     for (shape, tier) in
@@ -138,16 +137,19 @@ fn a_table_that_makes_no_sense_is_refused_by_the_word_at_fault() {
     check(&racks(r#"{"name":"a","nodes":["n1","n1"]}"#), "node `n1` is given twice");
     check(
         &racks(r#"{"name":"a","nodes":["n1"]},{"name":"a","nodes":["n2"]}"#),
-        "two racks are called `a`",
+        "two racks are named `a`",
     );
     check(&racks(r#"{"name":"a","zone":"a","nodes":["n1"]}"#), "`a` is both a rack and a zone");
     check(
         &racks(
             r#"{"name":"a","region":"x","nodes":["n1"]},{"name":"b","region":"y","nodes":["n2"]}"#,
         ),
-        "zone `zone1` is in region `x` and in region `y`",
+        "zone `zone1` is in both region `x` and region `y`",
     );
-    check(&racks(r#"{"name":"a b","nodes":["n1"]}"#), "`a b` is not a name of a domain");
+    check(
+        &racks(r#"{"name":"a b","nodes":["n1"]}"#),
+        "`a b` is not a valid name for a failure domain",
+    );
     check(&racks(r#"{"name":"clients","nodes":["n1"]}"#), "not `clients`");
 }
 
@@ -161,8 +163,9 @@ fn times_for_domains_that_are_missing_may_stand_beside_one_that_delays_something
     assert_eq!(
         idle("2x1x2", all),
         [
-            "`latency_us`: 500 between racks, but this topology does not have two racks of one zone",
-            "`latency_us`: 40000 between regions, but this topology does not have two regions",
+            "`latency_us` is 500 between racks, but this topology does not have two racks in the \
+             same zone",
+            "`latency_us` is 40000 between regions, but this topology does not have two regions",
         ]
     );
     assert!(idle("2x2x2x2", all).is_empty() && idle("3x2", "{}").is_empty());
@@ -180,11 +183,11 @@ fn a_topology_has_exactly_the_nodes_of_its_cluster() {
     assert_eq!(of("3x2").check_cluster(&nodes(6)), Ok(()));
     assert_eq!(
         of("3x2").check_cluster(&nodes(7)).unwrap_err(),
-        "node `n7` is missing in the topology"
+        "node `n7` is missing from the topology"
     );
     assert_eq!(
         of("3x2").check_cluster(&nodes(5)).unwrap_err(),
-        "the topology has a node `n6`, but the cluster has 5 nodes: n1 to n5"
+        "the topology lists the node `n6`, but the cluster has only 5 nodes: n1 to n5"
     );
 }
 
@@ -201,14 +204,14 @@ fn more_nodes_go_into_the_racks_by_turns() {
 fn networks_are_read_and_rubbish_is_refused() {
     assert_eq!("10.77.0.0/16".parse(), Ok(Cidr::default()));
     for (text, expected) in [
-        ("", "is not a network"),
-        ("10.77.0.0", "is not a network"),
-        ("10.77.0.0/", "is not a network"),
-        ("10.77.0/16", "is not a network"),
-        ("10.77.0.0/+9", "is not a network"),
-        ("10.77.0.0/016", "is not a network"),
-        ("10.77.0.0/33", "is not between /8 and /30"),
-        ("10.77.0.0/7", "is not between /8 and /30"),
+        ("", "is not a valid network"),
+        ("10.77.0.0", "is not a valid network"),
+        ("10.77.0.0/", "is not a valid network"),
+        ("10.77.0/16", "is not a valid network"),
+        ("10.77.0.0/+9", "is not a valid network"),
+        ("10.77.0.0/016", "is not a valid network"),
+        ("10.77.0.0/33", "must be between /8 and /30"),
+        ("10.77.0.0/7", "must be between /8 and /30"),
         ("10.77.0.1/16", "write 10.77.0.0/16"),
         ("127.0.0.0/8", "is not a private network"),
         ("224.0.0.0/8", "is not a private network"),
@@ -275,12 +278,13 @@ fn a_network_that_is_too_small_is_refused_by_who_finds_no_room() {
     assert_eq!(carve("3x5", "192.168.0.0/27"), Ok(()));
     assert_eq!(
         carve("3x6", "192.168.0.0/27").unwrap_err(),
-        "`cidr` 192.168.0.0/27 is too small: rack `rack1` needs room for 7 hosts, which none of its 4 subnets of /29 has"
+        "`cidr` 192.168.0.0/27 is too small: rack `rack1` needs 7 host addresses, which do not \
+         fit into any of the 4 subnets of size /29"
     );
     assert!(
         carve("3x1", "192.168.0.0/28")
             .unwrap_err()
-            .contains("the border with the spines needs room for 5 hosts")
+            .contains("the subnet for the border router and the spines needs 5 host addresses")
     );
     for (shape, cidr) in [("3x1", "10.0.0.0/30"), ("32x1", "10.0.0.0/28"), ("4x1", "10.0.0.0/30")] {
         assert!(carve(shape, cidr).unwrap_err().contains("is too small"), "{shape} in {cidr}");

@@ -88,7 +88,9 @@ impl TryFrom<Written> for Topology {
             Written::Table(table) => {
                 let racks = match (table.shape, table.racks) {
                     (Some(_), racks) if !racks.is_empty() => {
-                        return Err("a topology has either a `shape` or `racks`".into());
+                        return Err(
+                            "a topology must have either `shape` or `racks`, but not both".into()
+                        );
                     }
                     (Some(shape), _) => Topology::from(shape.parse::<Shape>()?).racks,
                     (None, racks) => racks,

@@ -19,38 +19,43 @@ use crate::workload::{LASTING_KEYS_MAX, WorkloadInfo};
 pub const TRANSACTION_WORKLOADS: &[WorkloadInfo] = &[
     WorkloadInfo {
         name: "list-append",
-        about: "transactions that read lists and append unique elements; a list shows the order of its writers",
-        model: "transactions, by the dependencies between them (Adya 1999; Kingsbury and Alvaro 2020)",
+        about: "transactions that read lists and append unique elements, so that each list reveals \
+             the order of its writes",
+        model: "transaction isolation, using the dependency graph (Adya 1999; Kingsbury and Alvaro \
+             2020)",
     },
     WorkloadInfo {
         name: "rw-register",
-        about: "transactions that read and write registers; each written value is unique, and mostly its key was read before",
-        model: "transactions, by the dependencies between them",
+        about: "transactions that read and write registers; every written value is unique, and most \
+             writes follow a read of the same key",
+        model: "transaction isolation, using the dependency graph",
     },
     WorkloadInfo {
         name: "bank",
-        about: "transfers between accounts and reads of all balances; the total stays the same",
-        model: "bank: every read shows the same total, and no balance is below 0",
+        about: "transfers between accounts, and reads of all balances; the total must stay constant",
+        model: "bank: every read shows the same total, and no balance is negative",
     },
     WorkloadInfo {
         name: "long-fork",
-        about: "each key is written once, and groups of keys are read; all reads must agree on the order of the writes",
-        model: "long-fork: the reads of a group can be put in one order",
+        about: "writes each key once and reads groups of keys; all reads must agree on the order of \
+             the writes",
+        model: "long-fork: all reads of a group of keys are consistent with one order of the writes",
     },
     WorkloadInfo {
         name: "write-skew",
-        about: "transactions that read two keys and write one of them; two at once must not both overlook the other",
-        model: "transactions, by the dependencies between them",
+        about: "transactions that read two keys and write one of them; of two concurrent \
+             transactions, at least one must see the other's write",
+        model: "transaction isolation, using the dependency graph",
     },
     WorkloadInfo {
         name: "queue",
-        about: "unique elements go into queues and come out, and the queues are drained at the end",
-        model: "unordered-queue, or what the cluster file promises",
+        about: "enqueues and dequeues unique elements, then drains the queues at the end of the run",
+        model: "unordered-queue, or the model that the cluster file specifies",
     },
     WorkloadInfo {
         name: "lock",
-        about: "clients acquire locks, keep them for a while and release them",
-        model: "lock: no two clients hold it at once",
+        about: "clients acquire locks, hold them for a while and release them",
+        model: "lock: no two clients hold the same lock at the same time",
     },
 ];
 
@@ -159,24 +164,29 @@ impl Transactions {
             (
                 cas_percent > 0,
                 format!(
-                    "`cas_percent` is {cas_percent}: only the workload `register` has compare-and-sets"
+                    "`cas_percent` is {cas_percent}, but only the `register` workload has \
+                     compare-and-set operations"
                 ),
             ),
             (
                 deletes_percent > 0,
                 format!(
-                    "`deletes_percent` is {deletes_percent}: only the workload `register` has deletes"
+                    "`deletes_percent` is {deletes_percent}, but only the `register` workload has \
+                     deletes"
                 ),
             ),
             (
                 !options.retry.is_none(),
                 format!(
-                    "`retry`: a transaction is never sent again, so the workload `{name}` takes `none` only"
+                    "`retry` must be `none` for the `{name}` workload, because transactions are \
+                     never retried"
                 ),
             ),
             (
                 kind == TransactionKind::WriteSkew && keys_at_once < 2,
-                format!("`keys_at_once` is {keys_at_once}: the workload `{name}` needs at least 2"),
+                format!(
+                    "`keys_at_once` is {keys_at_once}, but the `{name}` workload needs at least 2"
+                ),
             ),
         ];
         match rules.into_iter().find(|(broken, _)| *broken) {
@@ -193,7 +203,10 @@ impl Transactions {
     /// If there are more than 100.
     pub fn with_lasting_keys(self, keys: u32) -> Result<Transactions, String> {
         if keys > LASTING_KEYS_MAX {
-            return Err(format!("{keys} lasting keys: at most {LASTING_KEYS_MAX}"));
+            return Err(format!(
+                "the workload would keep {keys} keys in use for the whole run; the maximum is \
+                 {LASTING_KEYS_MAX}"
+            ));
         }
         Ok(Transactions { lasting: Lasting { keys, lives: self.kind.lasting_lives() }, ..self })
     }

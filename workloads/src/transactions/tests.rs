@@ -214,7 +214,7 @@ fn says_which_option_does_not_fit() {
     let list = TransactionKind::ListAppend;
     check(list, Options { cas_percent: 1, ..good() }, "`cas_percent` is 1");
     check(list, Options { deletes_percent: 1, ..good() }, "`deletes_percent` is 1");
-    check(list, Options { retry: crate::Retry::Blind, ..good() }, "never sent again");
+    check(list, Options { retry: crate::Retry::Blind, ..good() }, "never retried");
     let skew = TransactionKind::WriteSkew;
     check(skew, Options { keys_at_once: 1, ..good() }, "needs at least 2");
     assert!(Transactions::new(list, Options { keys_at_once: 1, ..good() }).is_ok());

@@ -54,7 +54,7 @@ impl Cluster {
     pub(crate) fn listen_for(&self, rules: LogRules, are_joined: bool, alarm: Option<Alarm>) {
         let heard = Mutex::new(Heard { are_joined, ..Heard::default() });
         let is_first = self.listener.set(Listener { rules, alarm, heard }).is_ok();
-        debug_assert!(is_first, "a run has one cluster file");
+        debug_assert!(is_first, "a run can have only one cluster file");
     }
 
     /// Says that the nodes are one cluster from here on.

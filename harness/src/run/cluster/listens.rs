@@ -77,13 +77,17 @@ fn explain(node: &str, expected: SocketAddr, listeners: &[SocketAddrV4]) -> Opti
     let loopback =
         listeners.iter().find(|at| at.ip().is_loopback() && at.port() == expected.port());
     if let Some(loopback) = loopback {
-        let why =
-            format!("{node} listens on {loopback}, where nobody else is: let it listen on $IP");
+        let why = format!(
+            "{node} listens on the loopback address {loopback}, which clients and other nodes \
+                 cannot reach; make it listen on $IP"
+        );
         return Some(Misplaced { why, for_good: true });
     }
     let ports: Vec<String> = listeners.iter().map(|at| at.port().to_string()).collect();
     let why = format!(
-        "{node} listens on port {}, and the cluster file says `port = {}`; if it opens that after `setup`, or never, let `ready` say when it is up",
+        "{node} listens on port {}, but the cluster file specifies `port = {}`; if the node opens \
+         that port only after `setup`, or never, add a `ready` command that reports when the node \
+         is up",
         ports.join(" and "),
         expected.port()
     );
@@ -114,9 +118,12 @@ mod tests {
         assert_eq!(found, ["127.0.0.1:8080".parse().unwrap()]);
         let said = |expected: &str| explain("n1", expected.parse().unwrap(), &found);
         let loopback = said("10.0.0.2:8080").unwrap();
-        assert!(loopback.why.contains("127.0.0.1:8080, where nobody else is"), "{loopback:?}");
+        assert!(
+            loopback.why.contains("127.0.0.1:8080, which clients and other nodes cannot reach"),
+            "{loopback:?}"
+        );
         let port = said("10.0.0.2:9090").unwrap();
-        assert!(port.why.contains("port 8080, and the cluster file"), "{port:?}");
+        assert!(port.why.contains("port 8080, but the cluster file"), "{port:?}");
         assert!(loopback.for_good && !port.for_good, "a store may open its ports one by one");
         let all = ["0.0.0.0:8080".parse().unwrap()];
         assert_eq!(explain("n1", "10.0.0.2:8080".parse().unwrap(), &all), None);

@@ -137,7 +137,7 @@ impl Cluster {
             let command = cluster.command(member);
             let path = folder.node(&member.id).command();
             std::fs::write(&path, command.line() + "\n")
-                .with_context(|| format!("write {}", path.display()))?;
+                .with_context(|| format!("cannot write {}", path.display()))?;
         }
         Ok(cluster)
     }
@@ -238,7 +238,7 @@ impl Cluster {
     /// Lets the nodes begin with another program. Call it before any is started.
     pub(crate) fn begin_with(&self, versions: Versions) {
         let is_first = self.versions.set(versions).is_ok();
-        debug_assert!(is_first, "a run has one upgrade");
+        debug_assert!(is_first, "a run can have only one upgrade");
     }
 
     /// Which program each node runs, if they are upgraded.

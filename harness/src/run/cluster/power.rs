@@ -23,7 +23,8 @@ impl Cluster {
             age_ms,
             lost_name,
         };
-        let scratch = scratch::empty(node).context("empty /tmp and /dev/shm")?.into_iter();
+        let scratch =
+            scratch::empty(node).context("cannot clear the node's /tmp and /dev/shm")?.into_iter();
         let scratch = scratch.map(|(path, bytes)| (path.to_string_lossy().into_owned(), bytes));
         let loss = PowerLoss {
             node: node.to_owned(),

@@ -64,8 +64,9 @@ impl Cluster {
             disk: self.disks.as_ref().and_then(|disks| disks.door(node)).cloned(),
             clock: self.clocks.as_ref().map(|clocks| clocks.of_node(node)),
         };
-        let mut child =
-            Command::from(launch.command()?).spawn().with_context(|| format!("launch {node}"))?;
+        let mut child = Command::from(launch.command()?)
+            .spawn()
+            .with_context(|| format!("cannot launch {node}"))?;
         let stdout = child.stdout.take().expect("stdout was asked to be a pipe");
         let stderr = child.stderr.take().expect("stderr was asked to be a pipe");
         let (listening, speaker) = (Arc::clone(self), node.to_owned());
@@ -92,7 +93,7 @@ impl Cluster {
             let why = match (self.log_tail(node).join("; "), is_late) {
                 (said, false) => said,
                 (said, true) => format!(
-                    "not ready within {} s; the machine may be too busy. {said}",
+                    "the node did not start within {} s; the machine may be overloaded. {said}",
                     LAUNCH_BOUND.as_secs()
                 ),
             };
@@ -195,7 +196,7 @@ impl Cluster {
         let Some(code) = status else {
             // The launcher mirrors its node's end in an exit code; killed itself, it says nothing
             // about the node.
-            self.failure.send_replace(Some(format!("the launcher of {node} was killed")));
+            self.failure.send_replace(Some(format!("the launcher process of {node} was killed")));
             self.record(&node, |node| node.process = None);
             return;
         };
@@ -211,7 +212,7 @@ impl Cluster {
         let no_room = !asked_for && is_full(&self.places[&node].run_folder);
         let expected = asked_for || no_room;
         let status = describe_exit(code)
-            + if no_room { ", as the disk of the run folder is full" } else { "" };
+            + if no_room { ", because the disk that holds the run directory is full" } else { "" };
         self.history.finding(Finding::Exit {
             log_tail: if expected { Vec::new() } else { self.log_tail(&node) },
             node,

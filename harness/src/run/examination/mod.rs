@@ -63,7 +63,7 @@ impl fmt::Display for Found {
             Result::Fine => ("ok", None),
             Result::Wrong(said) => ("WRONG", Some(said)),
             Result::Note(said) => ("note", Some(said)),
-            Result::NotExamined(said) => ("not examined", Some(said)),
+            Result::NotExamined(said) => ("not tested", Some(said)),
             Result::NotObserved(said) => ("not observed", Some(said)),
         };
         write!(f, "{mark:<13}{}", self.tried)?;

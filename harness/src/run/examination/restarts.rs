@@ -16,14 +16,14 @@ impl Bench<'_> {
         let key = "squall-durable";
         let mut client = self.client(&self.member, "durable");
         if !matches!(self.write(&mut *client, key, 9).await, Outcome::Ok(_)) {
-            return Result::NotExamined("the write was not acknowledged".into());
+            return Result::NotExamined("the store did not acknowledge the test write".into());
         }
         drop(client);
         self.cluster.stop_all().await;
         let (began, members) = (Instant::now(), self.cluster.members());
         for member in members {
             if let Err(error) = self.cluster.start(&member.id).await {
-                return Result::Note(format!("{} does not start again: {error:#}", member.id));
+                return Result::Note(format!("{} failed to restart: {error:#}", member.id));
             }
         }
         let limit = Patience::of_all(self.wait);
@@ -39,7 +39,7 @@ impl Bench<'_> {
                         return Result::Fine;
                     }
                     Outcome::Ok(seen) => {
-                        stale = Some(format!("{} answers {seen:?}", member.id));
+                        stale = Some(format!("{} returns {seen:?}", member.id));
                         settles.get_or_insert_with(|| Patience::of_all(SETTLES * 3));
                     }
                     Outcome::Failed(note) | Outcome::Unknown(note) => error = note.to_string(),
@@ -48,15 +48,19 @@ impl Bench<'_> {
             if members.iter().all(|member| !self.cluster.is_running(&member.id)) {
                 let node = &self.member.id;
                 let end = self.cluster.how_it_ended(node);
-                return Result::NotExamined(format!("{node} does not start again: {end}"));
+                return Result::NotExamined(format!("{node} failed to restart: {end}"));
             }
             tokio::time::sleep(PAUSE).await;
         }
         match stale {
             Some(stale) => Result::Note(format!(
-                "9 was acknowledged, and {stale}: does the store write to its own folder, where `run` begins?"
+                "a write of 9 was acknowledged, but after the restart {stale}; check that the \
+                 store keeps its data in the working directory of the `run` command"
             )),
-            None => Result::NotExamined(format!("no node served again {}: {error}", self.within())),
+            None => Result::NotExamined(format!(
+                "after the restart, no node served a read {}: {error}",
+                self.within()
+            )),
         }
     }
 
@@ -69,7 +73,7 @@ impl Bench<'_> {
             return None;
         }
         let Some(leader) = self.await_leader(None).await else {
-            return Some(Result::NotExamined(format!("no node led {}", self.within())));
+            return Some(Result::NotExamined(format!("no node became leader {}", self.within())));
         };
         self.cluster.expect_exit(&leader.id);
         let began = Instant::now();
@@ -79,11 +83,16 @@ impl Bench<'_> {
             return Some(Result::NotExamined(error.to_string()));
         }
         let Some(successor) = self.await_leader(Some(leader)).await else {
-            let why = format!("{} was killed, and no other node led {}", leader.id, self.within());
+            let why = format!(
+                "the leader {} was killed, and no other node became leader {}",
+                leader.id,
+                self.within()
+            );
             return Some(match is_declared {
                 true => Result::NotExamined(why),
                 false => Result::NotObserved(format!(
-                    "{why}. Without `takes_over`, runs may test no failover"
+                    "{why}. Unless the cluster file sets `takes_over`, runs may never test a \
+                     failover"
                 )),
             });
         };
@@ -101,7 +110,7 @@ impl Bench<'_> {
             tokio::time::sleep(PAUSE).await;
         }
         Some(Result::NotExamined(format!(
-            "{} leads, but took no write {}",
+            "{} became leader, but no write succeeded {}",
             successor.id,
             self.within()
         )))
@@ -130,6 +139,6 @@ impl Bench<'_> {
     /// `within 45 s; …`, with the way to wait longer.
     fn within(&self) -> String {
         let seconds = self.wait.as_secs();
-        format!("within {seconds} s (`--wait {}s` waits longer)", seconds.max(1) * 3)
+        format!("within {seconds} s (use `--wait {}s` to wait longer)", seconds.max(1) * 3)
     }
 }

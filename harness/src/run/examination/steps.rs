@@ -50,58 +50,67 @@ pub(crate) async fn examine(cluster: &Arc<Cluster>, plan: &Plan) -> Vec<Found> {
     let address = SocketAddr::from((member.address, port));
     let relay = match Relay::open(address).await {
         Ok(relay) => relay,
-        Err(error) => return vec![found("a relay", Result::NotExamined(error.to_string()))],
+        Err(error) => {
+            return vec![found(
+                "a proxy can be placed between the client and a node",
+                Result::NotExamined(error.to_string()),
+            )];
+        }
     };
     let through = Member { id: ADDRESS.to_string(), address: ADDRESS };
     let bench =
         Bench { cluster, member, through, relay, times: Times::default(), wait, has_leaders };
     let mut found = vec![
-        found("values come back as they were written", bench.values().await),
-        found("a healthy store answers writes without unexplained errors", bench.told().await),
+        found("reads return the values that were written", bench.values().await),
+        found("writes to a healthy store cause no unclassified errors", bench.told().await),
     ];
     let reaches = bench.reaches().await;
     let can_watch = reaches == Result::Fine;
     found.push(super::Found {
-        tried: "the first attempt goes to the node that is named".into(),
+        tried: "the client sends its first attempt to the node that Squall specifies".into(),
         result: reaches,
     });
     if can_watch {
-        for (how, answer) in [("is lost", Answer::IsLost), ("is cut off", Answer::IsCutOff)] {
-            let tried = format!("a write whose answer {how} is `unknown`, and sent once");
+        for (how, answer) in
+            [("is lost", Answer::IsLost), ("is lost and the connection closes", Answer::IsCutOff)]
+        {
+            let tried = format!(
+                "if the response to a write {how}, the client reports `unknown` and does not retry"
+            );
             found.push(super::Found { tried, result: bench.lost(answer).await });
         }
         let late = bench.late().await;
         found.push(super::Found {
-            tried: "a late answer is not taken for the next one".into(),
+            tried: "a late response is not mistaken for the response to the next request".into(),
             result: late,
         });
         found.push(super::Found {
-            tried: "the client itself takes little time".into(),
+            tried: "the client adds little latency of its own".into(),
             result: bench.own_share().await,
         });
     }
     found.push(super::Found {
-        tried: "no message waits for an acknowledgement".into(),
+        tried: "requests are not slowed down by TCP delayed acknowledgements".into(),
         result: bench.delayed().await,
     });
     found.push(super::Found {
-        tried: "every node sees what one has written".into(),
+        tried: "a value written through one node can be read from every node".into(),
         result: bench.one_cluster().await,
     });
     found.push(super::Found {
-        tried: "what was acknowledged is there after all nodes were killed".into(),
+        tried: "an acknowledged write survives killing and restarting all nodes".into(),
         result: bench.killed().await,
     });
     let successor = bench.successor(said.is_some_and(|said| said.takes_over_ms > 0)).await;
     let needs_takeover = successor.is_some();
     if let Some(result) = successor {
         found.push(super::Found {
-            tried: "another node leads after the leader was killed".into(),
+            tried: "another node becomes leader after the leader is killed".into(),
             result,
         });
     }
     found.push(super::Found {
-        tried: "faults last as long as the store needs".into(),
+        tried: "faults last long enough for the store to restart and fail over".into(),
         result: bench.times.compared(said, needs_takeover),
     });
     found
@@ -148,9 +157,10 @@ impl Bench<'_> {
         match tokio::time::timeout(READY, client.prepare(&request, Stamp(1), READY)).await {
             Ok(Ok(())) => client.perform(&request, LIMIT).await.0,
             Ok(Err(note)) => Outcome::Failed(note),
-            Err(_) => {
-                Outcome::Failed(squall_workloads::ErrorNote::new("client", "it never starts"))
-            }
+            Err(_) => Outcome::Failed(squall_workloads::ErrorNote::new(
+                "client",
+                "the client did not become ready in time",
+            )),
         }
     }
 
@@ -184,13 +194,15 @@ impl Bench<'_> {
                 self.write(&mut *client, &key, value).await
             {
                 return Result::NotExamined(format!(
-                    "a healthy cluster does not take a write at {}: {note}; if only one node does, name it with `leader`",
+                    "a write to {} failed although the cluster is healthy: {note}; if only the \
+                     leader accepts writes, set `leader` in the cluster file",
                     self.member.id
                 ));
             }
             if let Err(seen) = self.sees(&self.member, &key, value).await {
                 return Result::Wrong(format!(
-                    "{value} was written, and {seen} comes back: values are integers of 64 bits"
+                    "wrote {value}, but a read returned {seen}; the client and the store must \
+                     preserve 64-bit integers"
                 ));
             }
         }
@@ -206,12 +218,14 @@ impl Bench<'_> {
         match (outcome, self.relay.n_passed()) {
             (Outcome::Ok(_), 1..) => Result::Fine,
             (Outcome::Ok(_), 0) => Result::NotExamined(
-                "the operation succeeded, and its key did not pass the node that was named: the client asks other nodes by itself, or encrypts"
+                "the operation succeeded, but Squall did not see its key in the traffic to the \
+                 specified node; either the client picks other nodes on its own, or the traffic \
+                 is encrypted"
                     .into(),
             ),
-            (Outcome::Failed(note) | Outcome::Unknown(note), _) => {
-                Result::NotExamined(format!("no operation succeeds through a relay: {note}"))
-            }
+            (Outcome::Failed(note) | Outcome::Unknown(note), _) => Result::NotExamined(format!(
+                "no operation succeeded through Squall's proxy: {note}"
+            )),
         }
     }
 
@@ -231,21 +245,24 @@ impl Bench<'_> {
         }
         if passed > 1 {
             return Result::Wrong(format!(
-                "the client sent one write {passed} times: switch off the retries of its driver, as a late second write undoes a newer one"
+                "the client sent the same write {passed} times; disable retries in its driver, \
+                 because a delayed retry can overwrite a newer write"
             ));
         }
         match outcome {
             Outcome::Failed(note) if self.sees(&self.member, key, 5).await.is_ok() => {
                 Result::Wrong(format!(
-                    "the client said `failed` ({note}), and {} holds the value: where a request was sent and not answered, say `unknown`",
+                    "the client reported the write as `failed` ({note}), but {} stored the value; \
+                     report `unknown` when a request was sent and no response arrived",
                     self.member.id
                 ))
             }
-            Outcome::Ok(_) => {
-                Result::Wrong("the client said `ok` to a write that nobody had answered".into())
-            }
+            Outcome::Ok(_) => Result::Wrong(
+                "the client reported `ok` for a write that received no response".into(),
+            ),
             Outcome::Unknown(note) if note.message == CUT_SHORT && took > LIMIT => Result::Note(
-                "the client does not keep the time limit `timeout`; Squall ends it each time"
+                "the client ignores the `timeout` of an operation, so Squall has to kill it \
+                 whenever an operation times out"
                     .into(),
             ),
             _ => Result::Fine,
@@ -262,7 +279,10 @@ impl Bench<'_> {
         let mut client = self.client(&self.through, "late");
         let first = self.ask(&mut *client, &Operation::read("squall-late")).await;
         if matches!(first, Outcome::Ok(_)) {
-            return Result::Note("the client waits longer than its time limit".into());
+            return Result::Note(
+                "the client keeps waiting for a response after the operation's timeout has expired"
+                    .into(),
+            );
         }
         if self.relay.n_passed() == 0 {
             return Result::NotExamined(format!("the read never reached the node: {first:?}"));
@@ -271,10 +291,13 @@ impl Bench<'_> {
         match self.ask(&mut *client, &Operation::read("squall-next")).await {
             Outcome::Ok(Seen::Number(22)) => Result::Fine,
             Outcome::Ok(Seen::Number(11)) => Result::Wrong(
-                "after a time-out the client took the late answer for that of the next operation: close the connection"
+                "after a timeout, the client mistook the late response for the response to the \
+                 next operation; make the client close its connection after a timeout"
                     .into(),
             ),
-            other => Result::NotExamined(format!("the next read saw nothing: {other:?}")),
+            other => Result::NotExamined(format!(
+                "the read after the timeout returned neither of the values written: {other:?}"
+            )),
         }
     }
 
@@ -287,7 +310,7 @@ impl Bench<'_> {
             self.relay.watch_for(&key, Answer::Passes);
             let operation = Operation::read(&*key).into();
             if client.prepare(&operation, Stamp(1), READY).await.is_err() {
-                return Result::NotExamined("the client cannot ask".into());
+                return Result::NotExamined("the client is not able to send requests".into());
             }
             let began = Instant::now();
             client.perform(&operation, LIMIT).await;
@@ -297,11 +320,12 @@ impl Bench<'_> {
         shares.light_sort();
         match shares.get(shares.len() / 2) {
             Some(share) if *share > OWN_SHARE_MAX => Result::Note(format!(
-                "the client adds {} ms to an operation; violations that are shorter stay unseen",
+                "the client adds {} ms to each operation, so violations that last less than that \
+                 cannot be detected",
                 share.as_millis()
             )),
             Some(_) => Result::Fine,
-            None => Result::NotExamined("no answer passed the relay".into()),
+            None => Result::NotExamined("no response passed through Squall's proxy".into()),
         }
     }
 
@@ -312,7 +336,7 @@ impl Bench<'_> {
         for number in 0..TIMED {
             let operation = Operation::read(format!("squall-delayed-{number}")).into();
             if client.prepare(&operation, Stamp(1), READY).await.is_err() {
-                return Result::NotExamined("the client cannot ask".into());
+                return Result::NotExamined("the client is not able to send requests".into());
             }
             let began = Instant::now();
             if let (Outcome::Ok(_), _) = client.perform(&operation, LIMIT).await {
@@ -325,7 +349,9 @@ impl Bench<'_> {
         match are_delayed(&times) {
             false => Result::Fine,
             true => Result::Note(
-                "each read takes 40 ms, as long as a delayed acknowledgement: somebody sends a message in two parts; set TCP_NODELAY at the store and in the client, or send it in one"
+                "each read takes about 40 ms, which is the length of a TCP delayed \
+                 acknowledgement: the client or the store sends a message in two parts; set \
+                 TCP_NODELAY in both, or send each message with a single write"
                     .into(),
             ),
         }
@@ -335,7 +361,7 @@ impl Bench<'_> {
         let key = "squall-everywhere";
         let mut client = self.client(&self.member, "everywhere");
         if !matches!(self.write(&mut *client, key, 3).await, Outcome::Ok(_)) {
-            return Result::NotExamined("the write was not acknowledged".into());
+            return Result::NotExamined("the store did not acknowledge the test write".into());
         }
         let (mut redirecting, mut silent) = (Vec::new(), Vec::new());
         for member in self.cluster.members() {
@@ -354,7 +380,8 @@ impl Bench<'_> {
             }
             if let Err(seen) = self.sees(member, key, 3).await {
                 return Result::Note(format!(
-                    "{} has written 3, and {} still answers {seen}: are they one cluster? `run` names the others by $PEERS",
+                    "wrote 3 through {}, but {} still returns {seen}; check that the nodes form \
+                     one cluster (the `run` command gets the other nodes in $PEERS)",
                     self.member.id, member.id
                 ));
             }
@@ -362,13 +389,14 @@ impl Bench<'_> {
         let leads = self.cluster.system().is_leader(&self.member).await;
         if !redirecting.is_empty() && matches!(leads, Ok(None)) {
             return Result::Note(format!(
-                "{} send clients to another node: with the field `leader`, clients go there, and faults can aim at it",
+                "requests to {} are redirected to another node; set `leader` in the cluster file \
+                 so that clients connect to the leader and faults can target it",
                 redirecting.join(" and ")
             ));
         }
         silent.extend(redirecting);
         if !silent.is_empty() {
-            return Result::NotObserved(format!("no read was answered by {}", silent.join(", ")));
+            return Result::NotObserved(format!("no read succeeded on {}", silent.join(", ")));
         }
         Result::Fine
     }

@@ -34,19 +34,20 @@ impl Times {
         });
         let missing: Vec<String> = missing.collect();
         if self.returns.get().is_none() && self.takes_over.get().is_none() {
-            return Result::NotExamined("the store did not serve again".into());
+            return Result::NotExamined("the store did not resume serving requests".into());
         }
         if missing.is_empty() {
             return match (self.returns.get(), self.takes_over.get()) {
-                (None, _) => Result::NotObserved("no restart was measured".into()),
+                (None, _) => Result::NotObserved("the restart time could not be measured".into()),
                 (_, None) if needs_takeover => {
-                    Result::NotObserved("no takeover was measured".into())
+                    Result::NotObserved("the failover time could not be measured".into())
                 }
                 _ => Result::Fine,
             };
         }
         Result::Note(format!(
-            "add what was measured to the file, before any `[table]`, so that faults last long enough:\n               {}",
+            "add these measured times to the cluster file, above the first `[table]`, so that \
+             faults last long enough:\n               {}",
             missing.join("\n               ")
         ))
     }

@@ -86,21 +86,26 @@ fn explained(note: &ErrorNote) -> Option<String> {
     let is_late = STATUSES_OF_TIME.contains(&&*note.kind);
     if is_late || OF_TIME.iter().any(|words| lower.contains(words)) {
         return Some(format!(
-            "a healthy store answers `{said}`. Such a write may still be done, so `unknown` is right"
+            "the healthy store responded to a write with `{said}`. Such a write may still take \
+             effect, so `unknown` is the correct outcome"
         ));
     }
     let how = if is_answer {
-        "let the client answer `failed`".to_owned()
+        "make the client report `failed`".to_owned()
     } else if is_http {
         format!(
-            "add its status to `[http]`: `failed = [{}]`",
+            "add the status code to the `[http]` table: `failed = [{}]`",
             note.kind.trim_start_matches("http-")
         )
     } else {
-        format!("add to `[http]`: `failed = [{}]`", serde_json::Value::from(said))
+        format!(
+            "add the error to the `[http]` table: `failed = [{}]`",
+            serde_json::Value::from(said)
+        )
     };
     Some(format!(
-        "a healthy store answers `{said}`, and such a write counts as unknown. If it certainly was not done, and never will be, {how}"
+        "the healthy store responded to a write with `{said}`, which Squall records as an unknown \
+         outcome. If this error guarantees that the write never takes effect, {how}"
     ))
 }
 
@@ -114,11 +119,14 @@ mod tests {
         let locked = said(TOLD_ERROR, "database is locked").unwrap();
         assert!(locked.contains("`failed = [\"database is locked\"]`"), "{locked}");
         assert!(said("http-500", "status 500: busy").unwrap().contains("`failed = [500]`"));
-        assert!(said("unknown", "busy").unwrap().contains("let the client answer `failed`"));
+        assert!(said("unknown", "busy").unwrap().contains("make the client report `failed`"));
         for late in ["Request Timeout", "context deadline exceeded", "the query timed out"] {
             for kind in [TOLD_ERROR, "http-500", "unknown"] {
                 let late = said(kind, late).unwrap();
-                assert!(!late.contains("failed") && late.contains("`unknown` is right"), "{late}");
+                assert!(
+                    !late.contains("failed") && late.contains("`unknown` is the correct outcome"),
+                    "{late}"
+                );
             }
         }
         assert!(!said("http-504", "status 504:").unwrap().contains("failed"));

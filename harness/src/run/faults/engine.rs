@@ -86,7 +86,7 @@ impl Engine {
             lives.spawn(Arc::clone(self).live(injection.clone(), times).instrument(span));
         }
         while let Some(life) = lives.join_next().await {
-            life.context("a fault's task")??;
+            life.context("the task that runs a fault panicked")??;
         }
         Ok(())
     }
@@ -106,7 +106,7 @@ impl Engine {
     pub(crate) async fn final_check(&self) -> Result<()> {
         for mechanism in &self.mechanisms {
             if let Some(left) = mechanism.find_leftover().await? {
-                bail!("after every fault was healed, {left}");
+                bail!("a fault is still in effect after all faults were healed: {left}");
             }
         }
         Ok(())
@@ -127,7 +127,7 @@ impl Engine {
             Some(when) => match self.triggers.wait_for(when, end - lasts).await {
                 Ok(event) => Some(event),
                 Err(why) => {
-                    let why = format!("it waited for {when}, which {why}");
+                    let why = format!("the fault's trigger ({when}) {why}");
                     self.skip(&injection, why, Injected::Not);
                     return Ok(());
                 }
@@ -182,7 +182,9 @@ impl Engine {
     pub(super) fn mechanism_of(&self, fault: &Fault) -> Result<&dyn Injector> {
         let part = fault.mechanism();
         let found = self.mechanisms.iter().find(|mechanism| mechanism.parts().contains(&part));
-        found.map(AsRef::as_ref).with_context(|| format!("nothing here can do {part:?}"))
+        found
+            .map(AsRef::as_ref)
+            .with_context(|| format!("this run cannot inject faults of type {part:?}"))
     }
 
     /// Applies what all faults in force ask for now, but for what only the system can do. They

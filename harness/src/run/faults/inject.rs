@@ -45,7 +45,7 @@ impl Engine {
         };
         // Faults take turns, and a slow heal holds up all others. A run must end all the same.
         if last.is_none() && Instant::now() >= storm_end {
-            let why = "its turn came after the storm".to_owned();
+            let why = "the fault phase ended before this fault could be injected".to_owned();
             return Ok(self.skip(injection, why, Injected::Not));
         }
         let before = world.desired();
@@ -92,11 +92,13 @@ impl Engine {
         why: String,
     ) -> Result<Injected> {
         if change.kill.is_empty() {
-            let why = format!("{why}; undone when its time is over, in case it happens later");
+            let why = format!(
+                "{why}; the fault will still be healed on schedule, in case it takes effect later"
+            );
             return Ok(self.skip(injection, why, Injected::Perhaps));
         }
         self.undo(injection.id).await?;
-        Ok(self.skip(injection, format!("{why}; undone at once"), Injected::Not))
+        Ok(self.skip(injection, format!("{why}; the fault was healed immediately"), Injected::Not))
     }
 
     /// Records why a fault was not injected.

@@ -45,7 +45,7 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T> {
     match tasks::blocking(work).await {
         Ok(done) => done,
-        Err(panic) if panic.is_panic() => bail!("a fault's mechanism panicked"),
+        Err(panic) if panic.is_panic() => bail!("the code that injects or heals a fault panicked"),
         Err(error) => Err(anyhow!(error)),
     }
 }

@@ -179,21 +179,24 @@ impl Network {
             left_out: &provided.left_out,
         };
         let text = codec::pretty(&resolved) + "\n";
-        std::fs::write(folder.resolved(), text).context("write resolved.json")?;
+        std::fs::write(folder.resolved(), text).context("cannot write resolved.json")?;
         let targets: Vec<_> = star.nodes.iter().map(Address::target).collect();
         let network = Network {
             nodes: star.nodes.clone(),
             links,
             base: plan.topology.as_ref().map(Topology::base).unwrap_or_default(),
             balancer: plan.balancer.then(|| open_balancer(star, plan)).transpose()?,
-            prober: Mutex::new(Prober::open(&targets).context("open the probes' sockets")?),
+            prober: Mutex::new(
+                Prober::open(&targets).context("cannot open the sockets for partition probes")?,
+            ),
             link_prober: Mutex::new(
-                LinkProber::open(&star.ends()).context("open the sockets of the links' probes")?,
+                LinkProber::open(&star.ends())
+                    .context("cannot open the sockets for link probes")?,
             ),
             dropped: Mutex::default(),
             faults_in_force: AtomicU64::new(0),
         };
-        network.keep_apart().context("set the latency between domains")?;
+        network.keep_apart().context("cannot set the latency between failure domains")?;
         Ok(network)
     }
 
@@ -210,7 +213,11 @@ impl Network {
         let turned = self.base.iter().map(turn).collect();
         let mut prober = self.link_prober.lock().expect("no holder of this lock panics");
         let seen = prober.prove(&turned, &mut Prepared::default(), PROBE_BOUND)?;
-        ensure!(seen.ok, "these links do not have the latency of the plan: {}", codec::json(&seen));
+        ensure!(
+            seen.ok,
+            "the measured latency of these links does not match the plan: {}",
+            codec::json(&seen)
+        );
         Ok(())
     }
 
@@ -302,10 +309,11 @@ impl Network {
     /// Writes every packet from now on to files in `folder`, on the time axis of the history.
     pub(crate) fn capture(&self, folder: &RunFolder, clock: &RunClock) -> Result<()> {
         let Wires::Switch(switch) = &self.links else {
-            anyhow::bail!("the network `kernel` cannot capture packets");
+            anyhow::bail!("the `kernel` network cannot capture packets");
         };
         let folder = folder.packets();
-        std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
+        std::fs::create_dir_all(&folder)
+            .with_context(|| format!("cannot create {}", folder.display()))?;
         switch.capture(&folder, clock.now_ns())?;
         Ok(())
     }
@@ -314,7 +322,7 @@ impl Network {
     pub(crate) fn stop_capture(&self) -> Result<()> {
         if let Wires::Switch(switch) = &self.links {
             let n_missed = switch.stop_capture()?;
-            tracing::debug!(n_missed, "packets are captured");
+            tracing::debug!(n_missed, "packet capture finished");
         }
         Ok(())
     }
@@ -326,7 +334,7 @@ impl Network {
         asker: impl Fn(&Passing<'_>) -> bool + Send + Sync + 'static,
     ) -> Result<()> {
         let Wires::Switch(switch) = &self.links else {
-            anyhow::bail!("the network `kernel` cannot hold packets");
+            anyhow::bail!("the `kernel` network cannot hold packets back");
         };
         Ok(switch.ask_before_packet(PACKET_BOUND, asker)?)
     }
@@ -337,7 +345,7 @@ impl Network {
         match switch.release(number) {
             Ok(released) => released,
             Err(error) => {
-                tracing::warn!(%error, "cannot release a held packet; its time limit will release it");
+                tracing::warn!(%error, "cannot release a held packet; it will be released when its timeout expires");
                 None
             }
         }
@@ -421,10 +429,10 @@ fn open_kernel(star: &Star, plan: &Plan) -> Result<KernelNetwork> {
     let ends = star.ends();
     let n_ends = u8::try_from(ends.len()).context("too many nodes")?;
     let links = Links::open_for(n_ends, &router, None, &squall_nemeses::program_folders())
-        .context("find a way to cut links")?;
+        .context("cannot set up network partitions on this machine")?;
     if plan.has_bad_links() {
         let network = KernelNetwork::shaped(links, &ends, None, plan.network_seed())
-            .context("find a way to degrade links")?;
+            .context("cannot set up link faults on this machine")?;
         // What was settled outside of the sandbox is asked again: here it counts.
         let refused =
             network.abilities().and_then(|abilities| plan.refused_by(abilities).pop_first());
@@ -445,7 +453,7 @@ fn open_fabric(star: &Star, has_balancer: bool) -> Result<Fabric> {
     let ends = star.nodes.iter().chain([&star.clients]).cloned();
     let addresses = ends.map(|end| (end.id, end.underlay)).collect();
     let fabric = Fabric::open(leaves, addresses, &squall_nemeses::program_folders())
-        .context("find a way to cut links at the leaves")?;
+        .context("cannot set up network partitions on the leaf routers")?;
     Ok(if has_balancer { fabric.with_balancer(star.balancer) } else { fabric })
 }
 
@@ -460,13 +468,15 @@ fn open_balancer(star: &Star, plan: &Plan) -> Result<(Balancer, BalancerProbe)> 
         nodes: members().map(|node| (node.id.clone(), node.address)).collect(),
     };
     let balancer = Balancer::open(setup, &squall_nemeses::program_folders());
-    let balancer = balancer
-        .context("put a load balancer in front of the nodes; `squall doctor` says what it needs")?;
+    let balancer = balancer.context(
+        "cannot set up a load balancer in front of the nodes; run `squall doctor` to see what \
+             is missing",
+    )?;
     let nodes: Vec<_> = members().map(Address::target).collect();
     let probe = BalancerProbe::open(star.clients.target(), &nodes, star.balancer)?;
     ensure!(
         probe.prepare(probe.bound())?.is_some(),
-        "the load balancer passes no connection to any node"
+        "the load balancer does not forward connections to any node"
     );
     Ok((balancer, probe))
 }

@@ -87,7 +87,7 @@ impl Probe {
         resolved: &Resolved,
         proofs: Vec<Proof>,
     ) -> Probe {
-        Probe::of_stage(mechanism, resolved, proofs, false, "nothing changed")
+        Probe::of_stage(mechanism, resolved, proofs, false, "the fault changed nothing")
     }
 
     /// Whether a fault is gone from all of its nodes. `reason` says why nothing is to be seen of a
@@ -185,7 +185,7 @@ mod tests {
         assert_eq!(bite(vec![seen("n1", true), seen("n3", false)])["ok"], false);
         assert_eq!(
             bite(vec![seen("n1", true)]),
-            json!({"ok": false, "proofs": [{"ok": true, "node": "n1"}, {"ok": false, "node": "n3", "reason": "nothing changed"}]})
+            json!({"ok": false, "proofs": [{"ok": true, "node": "n1"}, {"ok": false, "node": "n3", "reason": "the fault changed nothing"}]})
         );
         let twice =
             bite(vec![seen("n1", true), seen("n3", true), seen("n1", false), seen("n3", true)]);
@@ -210,7 +210,7 @@ mod tests {
         );
         assert_eq!(
             of_bite(Mechanism::Life, &hit(&["n1"]), Vec::new()),
-            json!({"ok": false, "reason": "nothing changed"})
+            json!({"ok": false, "reason": "the fault changed nothing"})
         );
         let links = Proof { ok: true, ..Proof::default() };
         assert_eq!(of_bite(Mechanism::Cuts, &hit(&["n1", "n3"]), vec![links]), json!({"ok": true}));

@@ -114,10 +114,12 @@ impl Course {
                 }
             };
             let ended = match line {
-                Err(_) if opening.opened.is_none() => Some(self.cut("it did not open in time")),
+                Err(_) if opening.opened.is_none() => {
+                    Some(self.cut("the subscription was not established in time"))
+                }
                 Err(_) if is_calm => Some(self.end(&opening, was_calm)),
                 Err(_) => Some(self.cut("cut")),
-                Ok(None) => Some(self.cut("the program ended")),
+                Ok(None) => Some(self.cut("the feed program exited")),
                 Ok(Some(line)) => self.take(&line, &mut opening, next),
             };
             if let Some(ended) = ended {
@@ -227,10 +229,13 @@ impl Opening {
 fn said(line: &str) -> Result<Map<String, Value>, String> {
     let short: String = line.chars().take(80).collect();
     let mut body: Map<String, Value> = serde_json::from_str(line)
-        .map_err(|_| format!("not a line of a feed: `{short}`; see docs/feeds.md"))?;
+        .map_err(|_| format!("invalid line from the change feed: `{short}`; see docs/feeds.md"))?;
     body.retain(|name, _| WORDS.contains(&name.as_str()));
     if body.is_empty() {
-        return Err(format!("`{short}` has none of {}; see docs/feeds.md", WORDS.join(", ")));
+        return Err(format!(
+            "the change feed line `{short}` has none of the fields {}; see docs/feeds.md",
+            WORDS.join(", ")
+        ));
     }
     Ok(body)
 }

@@ -49,12 +49,13 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// When the harness cannot do its work; what it recorded until then stays.
 pub(crate) fn inside(folder: &Path) -> Result<i32> {
     let folder = RunFolder::at(folder);
-    let text = codec::read_file(folder.plan()).context("read the plan")?;
-    let plan = Plan::from_json(&text).map_err(|error| anyhow!(error)).context("read the plan")?;
+    let text = codec::read_file(folder.plan()).context("cannot read the plan")?;
+    let plan =
+        Plan::from_json(&text).map_err(|error| anyhow!(error)).context("cannot read the plan")?;
     crate::log::to_file(&folder.log())?;
     let _claim = Claim::of(&cluster_file(&plan.system)?.cluster.nodes, Holder::Worker)?;
     let switch = StopSwitch::new();
-    listen(switch.clone()).context("listen to the outside")?;
+    listen(switch.clone()).context("cannot listen for messages from the parent process")?;
     let runtime = runtime()?;
     runtime.block_on(record(plan, folder, switch))?;
     runtime.shutdown_background();
@@ -77,7 +78,7 @@ pub(crate) fn end_open(nodes: &[String]) -> Result<i32> {
             let proof = own.tell((name, node), Step::End).await;
             if !proof.ok {
                 let said = proof.answered.map(|answered| answered.said).unwrap_or_default();
-                bail!("{} is still open: {said}", described(settings, fault));
+                bail!("the fault {} is still active: {said}", described(settings, fault));
             }
             ledger.end(fault)?;
         }
@@ -89,7 +90,7 @@ pub(crate) fn end_open(nodes: &[String]) -> Result<i32> {
 pub(crate) fn described(settings: &Settings, (name, node): &(String, String)) -> String {
     let place = node.strip_prefix('n').and_then(|number| number.parse::<usize>().ok());
     let said = place.and_then(|number| settings.cluster.nodes.get(number.checked_sub(1)?));
-    said.map_or_else(|| format!("`{name}`"), |said| format!("`{name}` of {said}"))
+    said.map_or_else(|| format!("`{name}`"), |said| format!("`{name}` on {said}"))
 }
 
 /// The cluster file of a plan for a cluster that runs already.
@@ -99,13 +100,16 @@ pub(crate) fn described(settings: &Settings, (name, node): &(String, String)) ->
 pub(crate) fn cluster_file(system: &SystemPlan) -> Result<&Settings> {
     match system {
         SystemPlan::ClusterFile(settings) if settings.cluster.is_elsewhere() => Ok(settings),
-        _ => bail!("{} is not a cluster that runs already", system.name()),
+        _ => bail!(
+            "{} does not describe an existing cluster (one that Squall does not start itself)",
+            system.name()
+        ),
     }
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime> {
     let builder = &mut tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads(2).enable_all().build().context("start the runtime")
+    builder.worker_threads(2).enable_all().build().context("cannot start the async runtime")
 }
 
 /// Takes `stop`, and the end of the pipe, for a wish to end in order.
@@ -128,13 +132,14 @@ async fn record(plan: Plan, folder: RunFolder, switch: StopSwitch) -> Result<()>
     let own = settings.own_faults(&members, None)?;
     let clock = RunClock::start();
     let described =
-        format!("{}, {} nodes that ran already", system.describe(), plan.system.nodes());
+        format!("{}, {} nodes of an existing cluster", system.describe(), plan.system.nodes());
     let header = header(&plan, (described, false), &folder, &BTreeMap::new());
     let recorder = Recorder::create(&folder.history(), &header, clock.clone());
-    let recorder = recorder.context("create the history")?;
+    let recorder = recorder.context("cannot create the history file")?;
     let history = recorder.handle();
     watch_for(recorder.failed(), switch.clone(), Stop::RecordingFailed);
-    let stall = StallMeter::start(history.clone()).context("start the stall meter")?;
+    let stall = StallMeter::start(history.clone())
+        .context("cannot start the thread that detects stalls of the harness")?;
     let workload = plan.open_workload().map_err(|error| anyhow!(error))?;
     let faults = Arc::new(Faults {
         own,
@@ -146,7 +151,7 @@ async fn record(plan: Plan, folder: RunFolder, switch: StopSwitch) -> Result<()>
         switch: switch.clone(),
         world: Default::default(),
     });
-    let clients = ClientThread::start().context("start the clients' thread")?;
+    let clients = ClientThread::start().context("cannot start the client thread")?;
     let (read_count, left_out) = (Arc::default(), OnceLock::new());
     let crew =
         Crew { plan, workload, clients, history, clock, switch, stall, read_count, left_out };
@@ -164,8 +169,9 @@ async fn record(plan: Plan, folder: RunFolder, switch: StopSwitch) -> Result<()>
     };
     info!(?reason, ?detail, "end");
     history.finding(Finding::End { reason, detail });
-    let recorded = tasks::blocking(move || recorder.close()).await.context("close the history")?;
-    recorded.context("write the history")?;
+    let recorded =
+        tasks::blocking(move || recorder.close()).await.context("cannot close the history file")?;
+    recorded.context("cannot write the history file")?;
     Ok(())
 }
 
@@ -245,7 +251,7 @@ impl Live {
                 tokio::time::sleep(PAUSE).await;
             };
             let reason = reason.map(|why| {
-                format!("{said} does not answer ({why}): start it, or leave it out of `nodes`")
+                format!("node {said} does not respond ({why}); start it, or remove it from `nodes`")
             });
             if let Some(why) = &reason {
                 all = all.and(Err(why.clone()));

@@ -65,9 +65,9 @@ impl Claim {
         let lock = |node: &String| {
             let path = folder.join(format!("{}.{holder:?}.lock", &sha256_of(node)[..16]));
             let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
-            let file = file.with_context(|| format!("open {}", path.display()))?;
+            let file = file.with_context(|| format!("cannot open {}", path.display()))?;
             flock(&file, FlockOperation::NonBlockingLockExclusive)
-                .map_err(|_| anyhow!("another run of Squall uses {node}"))?;
+                .map_err(|_| anyhow!("another Squall run is already using {node}"))?;
             Ok(file)
         };
         Ok(Claim { _locks: sorting::set(nodes).into_iter().map(lock).collect::<Result<_>>()? })
@@ -85,8 +85,10 @@ pub(crate) fn clusters_with(nodes: &[String]) -> Result<Vec<Vec<String>>> {
 
 fn clusters_below(folder: &Path, nodes: &[String]) -> Result<Vec<Vec<String>>> {
     let mut clusters = Vec::new();
-    for entry in std::fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))? {
-        let path = entry.with_context(|| format!("read {}", folder.display()))?.path();
+    for entry in
+        std::fs::read_dir(folder).with_context(|| format!("cannot read {}", folder.display()))?
+    {
+        let path = entry.with_context(|| format!("cannot read {}", folder.display()))?.path();
         let is_list = path.extension().is_some_and(|end| end == "json");
         // Whoever uses that cluster is told of a file that cannot be read.
         let open: Option<OpenFaults> = is_list.then(|| stored::read(&path, FORMAT).ok()?).flatten();
@@ -113,7 +115,7 @@ impl Ledger {
         let name = &sha256_of(&nodes.join(" "))[..16];
         let path = folder.join(format!("{name}.json"));
         let known = stored::read(&path, FORMAT);
-        let known = known.with_context(|| format!("read {}", path.display()))?;
+        let known = known.with_context(|| format!("cannot read {}", path.display()))?;
         Ok(Ledger { path, known: Mutex::new(known) })
     }
 
@@ -191,7 +193,7 @@ impl Ledger {
             file.sync_all()?;
             std::fs::rename(&beside, &self.path)
         };
-        written().with_context(|| format!("write {}", self.path.display()))
+        written().with_context(|| format!("cannot write {}", self.path.display()))
     }
 }
 
@@ -202,9 +204,12 @@ fn folder() -> Result<PathBuf> {
     };
     let state = absolute("XDG_STATE_HOME")
         .or_else(|| absolute("HOME").map(|home| home.join(".local/state")))
-        .context("neither XDG_STATE_HOME nor HOME names a folder for the list of open faults")?;
+        .context(
+            "cannot find a directory for the list of unhealed faults; set XDG_STATE_HOME or HOME",
+        )?;
     let folder = state.join("squall");
-    std::fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
+    std::fs::create_dir_all(&folder)
+        .with_context(|| format!("cannot create {}", folder.display()))?;
     Ok(folder)
 }
 
@@ -264,7 +269,7 @@ mod tests {
         let of =
             |nodes: [&str; 2]| Claim::below(folder.path(), &nodes.map(String::from), Holder::Run);
         let claim = of(["a:1", "b:1"]).unwrap();
-        assert!(of(["c:1", "b:1"]).unwrap_err().to_string().contains("another run"));
+        assert!(of(["c:1", "b:1"]).unwrap_err().to_string().contains("another Squall run"));
         of(["c:1", "d:1"]).unwrap();
         drop(claim);
         of(["c:1", "b:1"]).unwrap();

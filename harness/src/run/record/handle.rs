@@ -60,7 +60,7 @@ impl Entry {
 
 /// The recorder takes no more operations: it was closed, or its disk failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the recorder takes no more operations")]
+#[error("the history recorder no longer accepts operations")]
 pub struct RecorderGone;
 
 /// Records operations and marks. Cheap to clone; each client has one.

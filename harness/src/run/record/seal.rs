@@ -30,8 +30,9 @@ pub fn seal(path: &Path, reason: EndReason, detail: &str) -> io::Result<bool> {
     let mut tail = Vec::new();
     file.seek(SeekFrom::Start(start))?;
     (&mut file).take(TAIL_BYTES).read_to_end(&mut tail)?;
-    let complete = end_of_last_line(&tail)
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no complete line"))?;
+    let complete = end_of_last_line(&tail).ok_or_else(|| {
+        io::Error::new(io::ErrorKind::InvalidData, "the history file has no complete line")
+    })?;
     if is_end(last_line(&tail[..complete])) {
         return Ok(false);
     }

@@ -77,7 +77,7 @@ impl TraceWatch {
         self.stop.store(true, Ordering::Relaxed);
         thread.thread().unpark();
         if thread.join().is_err() {
-            tracing::error!("the trace watch panicked");
+            tracing::error!("the online checker for node traces panicked");
         }
     }
 }
@@ -111,7 +111,10 @@ impl Watcher {
             }
             std::thread::park_timeout(BEAT);
         }
-        tracing::info!(events = self.rounds.rules.n_events(), "trace rules checked online");
+        tracing::info!(
+            events = self.rounds.rules.n_events(),
+            "finished checking the node traces online"
+        );
     }
 
     fn report(&self, alarm: &Alarm, clock: &RunClock) {
@@ -123,7 +126,7 @@ impl Watcher {
             rule: Some(alarm.rule.to_owned()),
         });
         self.switch.stop(Stop::Violation(format!(
-            "{}: {}; seen online {} ms after the last event that shows it",
+            "{}: {} (detected online, {} ms after the last event involved)",
             alarm.rule,
             visible(&alarm.message, MESSAGE_CHARS_MAX),
             said_ns.saturating_sub(completed_ns).div_ceil(1_000_000)
@@ -131,9 +134,10 @@ impl Watcher {
     }
 
     fn give_up(&self, why: String) {
-        tracing::warn!(why, "online check of the trace rules stopped");
+        tracing::warn!(why, "the online checker for node traces stopped");
         crate::report::stdout::note(&format!(
-            "online check of the trace rules stopped: {}; they are checked at the end",
+            "the online checker for node traces stopped: {}; the traces will be checked at the \
+             end of the run",
             visible(&why, MESSAGE_CHARS_MAX)
         ));
         self.say_not_checked(why);
@@ -206,10 +210,8 @@ impl Rounds {
     }
 
     fn fell_behind(&self) -> Outcome {
-        let why = format!(
-            "more than {} events of the nodes' traces are waiting to be judged",
-            self.n_waiting_max
-        );
+        let why =
+            format!("more than {} trace events are waiting to be checked", self.n_waiting_max);
         Outcome { word: Word::GivenUp(why), unreadable: Vec::new() }
     }
 
@@ -221,7 +223,7 @@ impl Rounds {
         // may judge.
         let doubt = self.rules.doubts(&Conditions::default()).into_iter().next();
         doubt.map_or(Word::Nothing, |doubt| {
-            Word::GivenUp(format!("of {}, {}", doubt.node, doubt.reason))
+            Word::GivenUp(format!("in the trace of {}, {}", doubt.node, doubt.reason))
         })
     }
 
@@ -230,7 +232,7 @@ impl Rounds {
         let left = self.rules.errors().filter(|(node, _)| self.tails.contains_key(*node));
         let left: Vec<(String, String)> = left
             .map(|(node, error)| {
-                (node.to_owned(), format!("the trace of {node} cannot be read: {error}"))
+                (node.to_owned(), format!("cannot read the trace of {node}: {error}"))
             })
             .collect();
         for (node, _) in &left {

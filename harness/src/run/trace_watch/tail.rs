@@ -52,7 +52,10 @@ impl Tail {
         // others from their turn.
         let length = file.metadata()?.len();
         if length < self.taken_bytes {
-            let what = format!("the file has {length} bytes, after {} were read", self.taken_bytes);
+            let what = format!(
+                "the file shrank to {length} bytes after {} bytes had been read",
+                self.taken_bytes
+            );
             return Err(io::Error::other(what));
         }
         piece.resize(PIECE_BYTES, 0);
@@ -205,7 +208,7 @@ mod tests {
         trace.check(b"one\ntwo\n");
         trace.cut(4);
         let error = trace.taken().expect_err("lines are gone");
-        assert_eq!(error.to_string(), "the file has 4 bytes, after 8 were read");
+        assert_eq!(error.to_string(), "the file shrank to 4 bytes after 8 bytes had been read");
     }
 
     #[test]

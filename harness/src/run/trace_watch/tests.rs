@@ -130,7 +130,8 @@ fn rubbish_in_a_trace_is_told_once_and_stops_nothing_and_the_others_stay_watched
     cluster.write("n2", &start("n2", 1, 10));
     let outcome = cluster.round();
     assert_eq!(outcome.word, Word::Nothing);
-    let expected = "the trace of n1 cannot be read: line 2: this is not an event of a trace: expected a JSON object";
+    let expected = "cannot read the trace of n1: line 2: this is not an event of a trace: expected a JSON \
+         object";
     assert_eq!(outcome.unreadable, [expected]);
     cluster.write("n1", "more rubbish\n");
     cluster.quiet();
@@ -147,7 +148,7 @@ fn a_trace_that_became_shorter_is_told_and_stops_nothing() {
     fs::write(cluster.folder.path().join("n1"), b"\n").expect("the folder is ours");
     let outcome = cluster.round();
     assert_eq!(outcome.word, Word::Nothing);
-    assert!(outcome.unreadable[0].contains("the file has 1 bytes, after"), "{outcome:?}");
+    assert!(outcome.unreadable[0].contains("the file shrank to 1 bytes after"), "{outcome:?}");
 }
 
 #[test]
@@ -156,7 +157,7 @@ fn a_clock_that_goes_back_ends_the_watch() {
     let lines = [start("n2", 1, 10), vote("n2", (1, 1), 20, "n1"), vote("n2", (1, 2), 15, "n3")];
     cluster.write("n2", &lines.concat());
     let Word::GivenUp(why) = cluster.round().word else { panic!("it goes on") };
-    assert!(why.starts_with("of n2, its clock went back by 5 ns at line 3"), "{why}");
+    assert!(why.starts_with("in the trace of n2, its clock went back by 5 ns at line 3"), "{why}");
 }
 
 #[test]
@@ -168,7 +169,7 @@ fn events_that_are_always_yet_to_come_do_not_fill_the_memory() {
     let more: String = (2..9).map(|seq| vote("n2", (1, seq), late, "n1")).collect();
     cluster.write("n2", &more);
     let Word::GivenUp(why) = cluster.round().word else { panic!("it goes on") };
-    assert_eq!(why, "more than 2 events of the nodes' traces are waiting to be judged");
+    assert_eq!(why, "more than 2 trace events are waiting to be checked");
 }
 
 #[test]
@@ -195,7 +196,7 @@ fn the_thread_marks_the_history_and_throws_the_switch_and_says_nothing_after_its
     recorder.close().expect("the file can be written");
     let Ok(Stop::Violation(why)) = thrown else { panic!("{thrown:?}") };
     assert!(
-        why.starts_with("trace T2: n1 voted twice in term 1: for n1 and for n2; seen online "),
+        why.starts_with("trace T2: n1 voted twice in term 1: for n1 and for n2 (detected online, "),
         "{why}"
     );
     let marks: Vec<_> =

@@ -66,7 +66,7 @@ impl Follower {
     pub(super) fn let_go(&self, pid: Pid) -> Result<()> {
         if !is_launcher(pid) {
             return unless_gone(ptrace::detach(pid, None))
-                .map_err(Error::system(format!("let process {pid} go")));
+                .map_err(Error::system(format!("detach from process {pid}")));
         }
         // Traced from its first instruction, it cannot be listened to when it stops (ptrace(2),
         // group-stop). So it is left in a stop, seized, and continued.
@@ -79,7 +79,7 @@ impl Follower {
             ptrace::seize(pid, options)?;
             kill(pid, Signal::SIGCONT)
         };
-        unless_gone(seize()).map_err(Error::system(format!("follow process {pid}")))
+        unless_gone(seize()).map_err(Error::system(format!("trace process {pid}")))
     }
 
     /// Does what a stop of a followed process asks for; every other status is left alone. Wait with
@@ -97,7 +97,7 @@ impl Follower {
             WaitStatus::Stopped(pid, signal) => ptrace::cont(pid, signal),
             _ => return Ok(()),
         };
-        unless_gone(done).map_err(Error::system("let a followed process go on"))
+        unless_gone(done).map_err(Error::system("resume a traced process"))
     }
 
     fn after_exec(&self, pid: Pid) -> Result<()> {
@@ -110,7 +110,9 @@ impl Follower {
             Ok(WaitStatus::Stopped(..) | WaitStatus::PtraceEvent(..)) => {}
             Ok(_) | Err(Errno::ESRCH) => return Ok(()),
             Err(error) => {
-                return Err(Error::system(format!("step process {pid} out of its exec"))(error));
+                return Err(Error::system(format!("single-step process {pid} past its exec"))(
+                    error,
+                ));
             }
         }
         let installed = install(pid, &self.page);
@@ -119,7 +121,7 @@ impl Follower {
         } else {
             ptrace::detach(pid, None)
         };
-        unless_gone(done).map_err(Error::system(format!("let process {pid} go")))?;
+        unless_gone(done).map_err(Error::system(format!("detach from process {pid}")))?;
         installed
     }
 }

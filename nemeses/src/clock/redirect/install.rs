@@ -68,11 +68,11 @@ fn map(remote: &mut Remote, page: &Path) -> Result<u64> {
     let open = [i64::from(libc::AT_FDCWD).cast_unsigned(), base, flags, 0, 0, 0];
     let file = remote.call(&format!("open {}", page.display()), libc::SYS_openat, open)?;
     remote.call(
-        "map the clock page",
+        "map the shared clock file",
         libc::SYS_mmap,
         [base, PAGE_BYTES, read, shared | fixed, file, 0],
     )?;
-    remote.call("close the clock page", libc::SYS_close, [file, 0, 0, 0, 0, 0])?;
+    remote.call("close the shared clock file", libc::SYS_close, [file, 0, 0, 0, 0, 0])?;
     Ok(base)
 }
 

@@ -66,12 +66,12 @@ pub fn spawn(
 
 fn redirect(child: &Child, follower: &Follower, page: &Path) -> Result<()> {
     let pid = Pid::from_raw(child.id().cast_signed());
-    let fail = || format!("wait for the exec of process {pid}");
+    let fail = || format!("wait for process {pid} to call exec");
     match waitpid(pid, Some(WaitPidFlag::__WALL)).map_err(Error::system(fail()))? {
         WaitStatus::Stopped(_, Signal::SIGTRAP) => {}
         other => {
             return Err(Error::Unusable(format!(
-                "process {pid} did not stop at its exec but: {other:?}"
+                "expected process {pid} to stop at exec, but its wait status is {other:?}"
             )));
         }
     }

@@ -42,7 +42,9 @@ pub fn count_past(init_pid: u32, page: &Path, window: Duration) -> Result<Past> 
     // traced.
     let mut past = std::thread::scope(|scope| {
         let watching = scope.spawn(|| Watch::begin(init_pid)?.run(window));
-        watching.join().unwrap_or_else(|_| Err(Error::Unusable("the clock watch panicked".into())))
+        watching.join().unwrap_or_else(|_| {
+            Err(Error::Unusable("the thread that monitors clock system calls panicked".into()))
+        })
     })?;
     count_unreached(init_pid, page, &mut past)?;
     Ok(past)
@@ -51,7 +53,7 @@ pub fn count_past(init_pid: u32, page: &Path, window: Duration) -> Result<Past> 
 /// Processes that live and do not have the page in their memory.
 fn count_unreached(init_pid: u32, page: &Path, past: &mut Past) -> Result<()> {
     let page = fs::metadata(page)
-        .map_err(Error::system(format!("look at the clock page {}", page.display())))?;
+        .map_err(Error::system(format!("inspect the shared clock file {}", page.display())))?;
     for pid in processes_of(init_pid)? {
         let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
         // One that has just ended has no memory.
@@ -94,7 +96,7 @@ impl Watch {
             }
         }
         if watch.threads.is_empty() {
-            return Err(Error::Unusable("the node has no process that can be watched".into()));
+            return Err(Error::Unusable("the node has no process that can be traced".into()));
         }
         Ok(watch)
     }
@@ -120,7 +122,7 @@ impl Watch {
                 self.threads.insert(thread);
                 Ok(())
             }
-            Err(error) => Err(Error::system(format!("watch thread {thread}"))(error)),
+            Err(error) => Err(Error::system(format!("trace thread {thread}"))(error)),
         }
     }
 
@@ -173,7 +175,7 @@ impl Watch {
             Ok(_) => Ok(()),
             Err(error) => Err(error),
         };
-        unless_gone(done).map_err(Error::system("watch the system calls of a node"))
+        unless_gone(done).map_err(Error::system("trace the system calls of a node"))
     }
 
     fn count(&mut self, pid: Pid) {

@@ -80,7 +80,7 @@ impl Remote {
     /// Writes its memory, also where it may not write itself; a private mapping then has a page of
     /// its own.
     pub(super) fn write(&self, address: u64, bytes: &[u8]) -> Result<()> {
-        let fail = || format!("write the memory of process {}", self.pid);
+        let fail = || format!("write to the memory of process {}", self.pid);
         for (number, chunk) in bytes.chunks(WORD_BYTES).enumerate() {
             let at = address.wrapping_add((number * WORD_BYTES) as u64) as ptrace::AddressType;
             let mut word = match chunk.len() {
@@ -98,7 +98,7 @@ impl Remote {
     pub(super) fn give_signals(self) -> Result<()> {
         for signal in &self.held {
             kill(self.pid, *signal)
-                .map_err(Error::system(format!("send {signal} to process {} again", self.pid)))?;
+                .map_err(Error::system(format!("redeliver {signal} to process {}", self.pid)))?;
         }
         Ok(())
     }

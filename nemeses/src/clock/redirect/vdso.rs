@@ -48,7 +48,7 @@ impl Vdso {
         memory.read_exact_at(&mut image, range.0).map_err(Error::system(fail()))?;
         Vdso::parse(&image, range.0).ok_or_else(|| {
             Error::Unusable(format!(
-                "the vDSO of process {pid} is not a 64-bit library that names its functions"
+                "the vDSO of process {pid} is not a 64-bit library with a symbol table"
             ))
         })
     }
@@ -56,11 +56,13 @@ impl Vdso {
     /// A function of at least `size` bytes, by its name without the prefix.
     pub(super) fn function(&self, name: &str, size: u64) -> Result<&Symbol> {
         let symbol = self.symbols.iter().find(|symbol| symbol.plain() == name);
-        let symbol =
-            symbol.ok_or_else(|| Error::Unusable(format!("this kernel's vDSO has no `{name}`")))?;
+        let symbol = symbol.ok_or_else(|| {
+            Error::Unusable(format!("this kernel's vDSO has no function `{name}`"))
+        })?;
         if symbol.size < size {
             let text = format!(
-                "`{name}` of this kernel's vDSO has {} bytes, too few for a jump of {size}",
+                "cannot patch `{name}` in this kernel's vDSO: the function is {} bytes long, but \
+                 the jump instruction needs {size}",
                 symbol.size
             );
             return Err(Error::Unusable(text));
@@ -181,8 +183,11 @@ mod tests {
             assert_eq!(vdso.function(name, 16).unwrap().value, both[0].value);
         }
         let said = |name, size| vdso.function(name, size).unwrap_err().to_string();
-        assert_eq!(said("no_such_function", 1), "this kernel's vDSO has no `no_such_function`");
-        assert!(said("time", 4096).contains("too few for a jump of 4096"));
+        assert_eq!(
+            said("no_such_function", 1),
+            "this kernel's vDSO has no function `no_such_function`"
+        );
+        assert!(said("time", 4096).contains("but the jump instruction needs 4096"));
     }
 
     #[test]

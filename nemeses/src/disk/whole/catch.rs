@@ -22,7 +22,7 @@ pub(crate) fn rules() -> [Rule; 2] {
 /// If the kernel is older than 5.0, or if a container's engine listens already.
 pub fn catch() -> Result<OwnedFd> {
     let listener = Listener::install(&rules(), false).and_then(|it| it.try_clone_fd());
-    listener.map_err(Error::system("hear of `sync` and `syncfs`"))
+    listener.map_err(Error::system("intercept `sync` and `syncfs`"))
 }
 
 /// Starts the thread that writes back what the kernel holds of files, whenever `asked` brings their
@@ -40,7 +40,7 @@ pub fn write_back_when_asked(mut asked: UnixStream, mount: PathBuf) -> Result<()
         }
     };
     let thread = std::thread::Builder::new().name("write-back".into()).spawn(serve);
-    thread.map(drop).map_err(Error::system("start the thread that writes a disk back"))
+    thread.map(drop).map_err(Error::system("start the disk's write-back thread"))
 }
 
 /// Each close of a file waits until its changes have reached the disk's server (`fuse_flush` in

@@ -48,7 +48,7 @@ impl Disk {
         let thread = std::thread::Builder::new().name("disk-syncs".into()).spawn(move || {
             Heeder { shared, age, calls: caught.calls.into(), init: caught.init, forward }.run()
         });
-        thread.map(drop).map_err(Error::system("start the thread that heeds `sync`"))
+        thread.map(drop).map_err(Error::system("start the thread that handles `sync`"))
     }
 }
 

@@ -17,7 +17,8 @@ use crate::target::{Skipped, TargetChoice};
 
 pub(in crate::fault) const BIT_ROT: FaultInfo = FaultInfo {
     name: "bit-rot",
-    about: "flip bits of a node's data on disk, permanently; the heal restarts the node, which may refuse the data",
+    about: "permanently flip bits in a node's data on disk; healing restarts the node, which may \
+         reject the corrupted data",
     needs: LIFE,
     nodes_min: 1,
     mechanism: Mechanism::Disks,
@@ -33,7 +34,8 @@ pub(in crate::fault) const BIT_ROT: FaultInfo = FaultInfo {
 
 pub(in crate::fault) const MISDIRECTED_WRITE: FaultInfo = FaultInfo {
     name: "misdirected-write",
-    about: "a node's writes go to wrong places on its disk, permanently; the heal restarts the node, which may refuse the data",
+    about: "send a node's writes to the wrong offsets on its disk, which corrupts the data \
+         permanently; healing restarts the node, which may reject that data",
     needs: LIFE,
     nodes_min: 1,
     mechanism: Mechanism::Disks,
@@ -93,9 +95,9 @@ impl Family for BitRot {
                 && parts.into_iter().all(|part| matches!(part, std::path::Component::Normal(_)))
         };
         match &self.file {
-            Some(file) if !is_below(file) => {
-                Err(format!("`file` is `{file}`; it must be a path below the node's data folder"))
-            }
+            Some(file) if !is_below(file) => Err(format!(
+                "`file` is `{file}`; it must be a path inside the node's data directory"
+            )),
             _ => Ok(()),
         }
     }
@@ -118,7 +120,7 @@ impl Family for MisdirectedWrite {
 
     fn check(&self) -> Result<(), String> {
         match self.every {
-            0 => Err("`every` is 0; write 1 for every write".into()),
+            0 => Err("`every` is 0; it must be at least 1, which misdirects every write".into()),
             _ => Ok(()),
         }
     }

@@ -15,7 +15,8 @@ use crate::world::State;
 
 pub(in crate::fault) const POWER: FaultInfo = FaultInfo {
     name: "power",
-    about: "power failure of one node, a minority, a majority or all: data that was not fsynced is lost; the heal restarts them",
+    about: "cut the power to one node, a minority, a majority or all nodes, losing all data that was \
+         not fsynced; healing restarts the nodes",
     needs: LIFE,
     nodes_min: 1,
     mechanism: Mechanism::Disks,
@@ -24,7 +25,8 @@ pub(in crate::fault) const POWER: FaultInfo = FaultInfo {
 
 pub(in crate::fault) const TORN: FaultInfo = FaultInfo {
     name: "torn",
-    about: "power failure during an fsync: some sectors and names that were not durable survive, in any order",
+    about: "cut the power during an fsync (torn write): an arbitrary subset of the unsynced sectors \
+         and directory entries survives",
     needs: LIFE,
     nodes_min: 1,
     mechanism: Mechanism::Disks,
@@ -134,7 +136,8 @@ impl Hits {
             && let Some(word) = target.several()
         {
             return Err(format!(
-                "`one` hits one node, but a `{word}` is several; write `hits = \"{word}\"`"
+                "`one` targets a single node, but a `{word}` is several nodes; use `hits = \
+                 \"{word}\"` instead"
             ));
         }
         self.choice().map_or(Ok(()), |choice| check_choice(&choice, nodes))
@@ -165,12 +168,13 @@ impl Hits {
             ),
         };
         if nodes.is_empty() {
-            return Err(Skipped("all nodes are down already".into()));
+            return Err(Skipped("all nodes are already down".into()));
         }
         // The bytes that prove a cut are written right before it.
         if let Some(node) = scene.disk_of(&down, Trouble::hides_a_power_cut) {
             return Err(Skipped(format!(
-                "another fault keeps the disk of {node} from storing data, so this fault cannot be verified"
+                "another fault prevents the disk of {node} from storing data, so this fault \
+                 cannot be verified"
             )));
         }
         let without_power = |node: &String| {

@@ -17,7 +17,8 @@ use crate::target::{Skipped, TargetChoice};
 
 pub(in crate::fault) const DISK_FULL: FaultInfo = FaultInfo {
     name: "disk-full",
-    about: "a node's disk has no free space left: each write fails until something is removed; the heal restarts a node that exits because of it",
+    about: "fill a node's disk, so that writes fail until the node frees some space; healing \
+         restarts the node if it has exited",
     needs: LIFE,
     nodes_min: 1,
     mechanism: Mechanism::Disks,
@@ -26,7 +27,8 @@ pub(in crate::fault) const DISK_FULL: FaultInfo = FaultInfo {
 
 pub(in crate::fault) const READ_ONLY: FaultInfo = FaultInfo {
     name: "read-only",
-    about: "a node's disk becomes read-only, as after an error (EROFS); the heal restarts a node that exits because of it",
+    about: "make a node's disk read-only (EROFS), as Linux does after a disk error; healing restarts \
+         the node if it has exited",
     needs: LIFE,
     nodes_min: 1,
     mechanism: Mechanism::Disks,
@@ -35,7 +37,7 @@ pub(in crate::fault) const READ_ONLY: FaultInfo = FaultInfo {
 
 pub(in crate::fault) const DISK_RATE: FaultInfo = FaultInfo {
     name: "disk-rate",
-    about: "a node's disk reads and writes few bytes per second, one operation at a time",
+    about: "throttle a node's disk to a low throughput and to one operation at a time",
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Disks,

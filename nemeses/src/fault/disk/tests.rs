@@ -35,7 +35,7 @@ fn a_cut_of_power_takes_one_a_majority_or_all_down_each_torn_in_its_own_way() {
     let cuts: Vec<Option<Cut>> = all.disks.values().map(|trouble| trouble.power).collect();
     assert_eq!(cuts, [7, 8, 9].map(|seed| Some(Cut::Torn(seed))));
     let nobody = resolved(&Power { hits: Hits::All }, &all).unwrap_err();
-    assert_eq!(nobody.to_string(), "all nodes are down already");
+    assert_eq!(nobody.to_string(), "all nodes are already down");
 }
 
 #[test]
@@ -72,7 +72,8 @@ fn no_power_is_cut_from_a_disk_that_keeps_no_bytes() {
             let skipped = resolved(&Power { hits }, &failing).unwrap_err();
             assert_eq!(
                 skipped.to_string(),
-                "another fault keeps the disk of n1 from storing data, so this fault cannot be verified"
+                "another fault prevents the disk of n1 from storing data, so this fault cannot be \
+                 verified"
             );
         }
     }
@@ -111,7 +112,8 @@ fn a_disk_that_lies_fails_in_no_other_way_and_one_that_fails_does_not_lie() {
     for fault in faults {
         assert_eq!(
             resolved(fault, &lying).unwrap_err().to_string(),
-            "no node can be hit: n1 is on a disk whose fsyncs do nothing, so no other disk fault could be verified"
+            "no node can be targeted: n1 is on a disk that ignores fsync, so no other disk fault \
+             could be verified there"
         );
         let failing = resolved(fault, &State::default()).unwrap().state;
         assert_eq!(
@@ -132,7 +134,7 @@ fn a_disk_that_is_slower_already_is_not_slowed_by_a_milder_rate() {
     let now = resolved(&rate(64), &State::default()).unwrap().state;
     assert_eq!(
         resolved(&rate(64), &now).unwrap_err().to_string(),
-        "node n1 is already affected as much by another disk fault"
+        "node n1 is already affected at least as badly by another disk fault"
     );
     assert!(resolved(&rate(65), &now).is_err() && resolved(&rate(63), &now).is_ok());
 }
@@ -164,7 +166,7 @@ fn names_the_word_that_is_wrong() {
     let order = vec!["n1".to_owned()];
     check(
         &Power { hits: Hits::Majority(Several { order, leader: None }) },
-        "`order` names 1 of 3 nodes",
+        "`order` must list every node, but it lists 1 of 3 nodes",
     );
     check(&LyingFsync { order: vec![] }, "`order` is empty");
     let nothing = Eio { target: any(), operations: BTreeSet::new() };
@@ -180,17 +182,18 @@ fn names_the_word_that_is_wrong() {
     for outside in ["", "/etc/passwd", "../n2/data/wal", "./wal"] {
         check(
             &rot(1, Some(outside)),
-            &format!("`file` is `{outside}`; it must be a path below the node's data folder"),
+            &format!("`file` is `{outside}`; it must be a path inside the node's data directory"),
         );
     }
     let astray = MisdirectedWrite { target: any(), every: 0, seed: 1 };
-    check(&astray, "`every` is 0; write 1 for every write");
+    check(&astray, "`every` is 0; it must be at least 1, which misdirects every write");
     for kib_per_s in [0, u64::MAX] {
         let rate = DiskRate { target: any(), kib_per_s };
         check(&rate, &format!("`kib_per_s` is {kib_per_s}; it must be from 1 to 16777216"));
     }
     check(
         &SlowDisk { target, delay_ms: 0 },
-        "`delay_ms` is 0; it must be from 1 to 2000, as other faults wait for its probe",
+        "`delay_ms` is 0; it must be from 1 to 2000, because other faults have to wait while \
+         Squall verifies the delay",
     );
 }

@@ -95,7 +95,7 @@ fn what_others_cut_already_is_not_cut_again() {
     let all = resolve(&rack_down("rack1"), &topology, &State::default()).unwrap().state;
     assert_eq!(
         resolve(&rack_down("rack1"), &topology, &all).unwrap_err().to_string(),
-        "other faults have cut all of these links already"
+        "other faults have already cut all of these links"
     );
     let nodes_only = State { cuts: all.cuts, ..State::default() };
     assert!(
@@ -115,18 +115,30 @@ fn what_is_no_domain_or_cannot_be_seen_is_refused() {
     check(
         &rack_down("rack9"),
         "2x2",
-        "unknown domain `rack9`; the domains are rack1, rack2, zone1, region1",
+        "unknown failure domain `rack9`; the domains are rack1, rack2, zone1, region1",
     );
-    check(&Fault::SpineCut(SpineCut { spine: 0 }), "2x2", "unknown spine 0; the spines are 1 to 2");
-    check(&Fault::SpineCut(SpineCut { spine: 3 }), "2x2", "unknown spine 3; the spines are 1 to 2");
+    check(
+        &Fault::SpineCut(SpineCut { spine: 0 }),
+        "2x2",
+        "unknown spine 0; the spines are numbered 1 to 2",
+    );
+    check(
+        &Fault::SpineCut(SpineCut { spine: 3 }),
+        "2x2",
+        "unknown spine 3; the spines are numbered 1 to 2",
+    );
     check(&slow("rack1", 4_999), "2x2", "it must be at least 5000");
-    check(&slow("rack1", 0), "2x2", "needs `delay_us`");
-    check(&slow("zone1", 50_000), "2x2", "all nodes are in `zone1`, so no link leads out of it");
+    check(&slow("rack1", 0), "2x2", "must set `delay_us`");
+    check(
+        &slow("zone1", 50_000),
+        "2x2",
+        "all nodes are in `zone1`, so there is no link to another domain",
+    );
     let lossy = Fault::RegionSlow(RegionSlow {
         domain: "rack1".into(),
         quality: Quality { delay_us: 50_000, loss_ppm: 100_000, ..Quality::default() },
     });
-    check(&lossy, "2x2", "needs `delay_us`");
+    check(&lossy, "2x2", "must set `delay_us`");
 }
 
 #[test]

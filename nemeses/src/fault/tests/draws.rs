@@ -113,7 +113,10 @@ fn a_lone_node_cannot_be_partitioned() {
     for _ in 0..50 {
         let fault = draw("partition", 1, &[], &mut rng);
         let skipped = fault.resolve(&nodes(1), &State::default(), &Roles::default()).unwrap_err();
-        assert_eq!(skipped.to_string(), "this shape cuts no link between 1 nodes");
+        assert_eq!(
+            skipped.to_string(),
+            "this partition shape cuts no link in a cluster of 1 nodes"
+        );
     }
 }
 

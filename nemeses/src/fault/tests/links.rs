@@ -51,11 +51,12 @@ fn names_the_word_that_is_wrong() {
     };
     check(
         r#"{"delay":{"on":"everywhere","quality":{}}}"#,
-        "`quality` is empty; a `delay` needs at least one field in it",
+        "`quality` is empty; a `delay` fault must set at least one of its fields",
     );
     check(
         r#"{"delay":{"on":"everywhere","quality":{"delay_us":50000,"loss_ppm":20000}}}"#,
-        "`quality` has a field that does not belong to `delay`; add the fault that it belongs to",
+        "`quality` has a field that a `delay` fault does not support; move that field to a \
+         separate fault of the matching kind",
     );
     check(
         r#"{"delay":{"on":{"links":["n1>n9"]},"quality":{"delay_us":50000}}}"#,
@@ -64,15 +65,18 @@ fn names_the_word_that_is_wrong() {
     check(r#"{"delay":{"on":{"links":[]},"quality":{"delay_us":50000}}}"#, "`links` is empty");
     check(
         r#"{"loss":{"on":"everywhere","quality":{"loss_ppm":1000}}}"#,
-        "`loss_ppm` is 1000; it must be at least 10000, or no probe can verify the fault",
+        "`loss_ppm` is 1000; it must be at least 10000, otherwise Squall cannot verify that the \
+         fault took effect",
     );
     check(
         r#"{"loss":{"on":"everywhere","quality":{"loss_ppm":1000000}}}"#,
-        "`loss_ppm` is 1000000; it must be at most 990000, or no probe can verify the fault",
+        "`loss_ppm` is 1000000; it must be at most 990000, otherwise Squall cannot verify that \
+         the fault took effect",
     );
     check(
         r#"{"mtu":{"on":"everywhere","quality":{"mtu":1500}}}"#,
-        "`mtu` is 1500; it must be at most 1499, or no probe can verify the fault",
+        "`mtu` is 1500; it must be at most 1499, otherwise Squall cannot verify that the fault \
+         took effect",
     );
     check(
         r#"{"client-cut":{"on":{"clients":{"node":"n7"}},"quality":{"cut":true}}}"#,
@@ -85,21 +89,24 @@ fn names_the_word_that_is_wrong() {
 fn is_skipped_where_it_could_not_be_seen() {
     let lossy = fault(r#"{"loss":{"on":{"around":{"node":"n1"}},"quality":{"loss_ppm":100000}}}"#);
     let cut = State { cuts: partition::isolate("n1", &nodes(3)), ..State::default() };
-    assert_eq!(resolve(&lossy, &cut).unwrap_err().0, "another fault has cut all of these links");
+    assert_eq!(
+        resolve(&lossy, &cut).unwrap_err().0,
+        "another fault has already cut all of these links"
+    );
     let half_cut =
         State { cuts: partition::one_way(&["n1".into()], &nodes(3)), ..State::default() };
     assert!(resolve(&lossy, &half_cut).is_ok(), "the way back can be seen");
     let reset = fault(r#"{"reset":{"on":{"around":{"node":"n1"}},"quality":{"resets":1}}}"#);
     assert_eq!(
         resolve(&reset, &half_cut).unwrap_err().0,
-        "another fault has cut all of these links"
+        "another fault has already cut all of these links"
     );
 
     let narrow = fault(r#"{"mtu":{"on":{"from":{"node":"n1"}},"quality":{"mtu":1000}}}"#);
     let now = resolve(&narrow, &State::default()).unwrap().state;
     assert_eq!(
         resolve(&narrow, &now).unwrap_err().0,
-        "other faults already degrade these links as much"
+        "other faults already degrade these links at least as much"
     );
     let more = resolve(&lossy, &resolve(&lossy, &State::default()).unwrap().state);
     assert!(more.is_ok(), "two that lose a tenth each lose more than one");

@@ -71,14 +71,17 @@ fn says_why_nobody_was_hit() {
     let skipped = |fault: Fault, roles: &Roles| {
         fault.resolve(&nodes(3), &all_down, roles).unwrap_err().to_string()
     };
-    assert_eq!(skipped(pause_any(), &Roles::default()), "no node can be hit: n1 is already down");
+    assert_eq!(
+        skipped(pause_any(), &Roles::default()),
+        "no node can be targeted: n1 is already down"
+    );
     assert_eq!(
         skipped(Fault::Kill(Kill { target: TargetChoice::Node("n2".into()) }), &Roles::default()),
         "node n2 is already down"
     );
     assert_eq!(
         skipped(Fault::Kill(Kill { target: TargetChoice::Leader }), &Roles::default()),
-        "no node says that it is the leader"
+        "no node reports itself as the leader"
     );
     let coordinator = TargetChoice::Coordinator { key_pick: 1, order: nodes(3) };
     assert_eq!(
@@ -119,10 +122,13 @@ fn names_the_word_that_is_wrong() {
         assert_eq!(fault.validate(&nodes(3)).unwrap_err(), expected);
     };
     check(r#"{"kill":{"target":{"node":"n9"}}}"#, "unknown node `n9`; the nodes are n1, n2, n3");
-    check(r#"{"pause":{"target":{"any":{"order":["n1","n1"]}}}}"#, "n1, n1 names a node twice");
+    check(
+        r#"{"pause":{"target":{"any":{"order":["n1","n1"]}}}}"#,
+        "the list n1, n1 contains the same node twice",
+    );
     check(
         r#"{"partition":{"shape":{"halves":{"order":["n1","n2"]}}}}"#,
-        "`order` names 2 of 3 nodes",
+        "`order` must list every node, but it lists 2 of 3 nodes",
     );
     check(r#"{"partition":{"shape":{"one-way":{"muted":[]}}}}"#, "`muted` is empty");
     check(
@@ -153,7 +159,7 @@ fn a_limit_that_is_there_already_is_not_set_twice() {
         serde_json::from_str(r#"{"cpu":{"target":{"node":"n2"},"percent":5}}"#).unwrap();
     let now = fault.resolve(&nodes(3), &State::default(), &Roles::default()).unwrap().state;
     let skipped = fault.resolve(&nodes(3), &now, &Roles::default()).unwrap_err();
-    assert_eq!(skipped.to_string(), "node n2 is already limited");
+    assert_eq!(skipped.to_string(), "node n2 is already under a resource limit");
 }
 
 #[test]
@@ -189,7 +195,7 @@ fn a_clock_fault_is_written_by_its_shape_and_asks_for_a_skew() {
     let nothing: Fault =
         serde_json::from_str(r#"{"clock":{"target":"leader","shape":{"drift":{"ppm":0}}}}"#)
             .unwrap();
-    assert_eq!(nothing.validate(&nodes(3)).unwrap_err(), "this skew does not change the clock");
+    assert_eq!(nothing.validate(&nodes(3)).unwrap_err(), "these clock settings have no effect");
     let stranger: Fault =
         serde_json::from_str(r#"{"clock":{"target":{"node":"n9"},"shape":"freeze"}}"#).unwrap();
     assert!(stranger.validate(&nodes(3)).unwrap_err().contains("`n9`"));
@@ -219,7 +225,11 @@ fn the_source_of_an_event_is_hit_if_there_was_one() {
     let resolved = fault.resolve(&nodes(3), &State::default(), &source).unwrap();
     assert_eq!(resolved.nodes, ["n3"]);
     let skipped = fault.resolve(&nodes(3), &State::default(), &Roles::default()).unwrap_err();
-    assert_eq!(skipped.to_string(), "the fault was not triggered by an event on a node");
+    assert_eq!(
+        skipped.to_string(),
+        "the fault targets the node on which its trigger occurred, but it was not triggered by an \
+         event on a node"
+    );
 }
 
 #[test]
@@ -233,7 +243,7 @@ fn a_candidate_is_hit_while_there_is_one() {
     let hit = fault.resolve(&nodes(3), &State::default(), &roles(Some("n2"))).unwrap();
     assert_eq!((&hit.nodes[..], hit.state.paused.contains("n2")), (&["n2".to_owned()][..], true));
     let nobody = fault.resolve(&nodes(3), &State::default(), &roles(None)).unwrap_err();
-    assert_eq!(nobody.to_string(), "no node is a candidate");
+    assert_eq!(nobody.to_string(), "no node is an election candidate");
     let paused = hit.state;
     let again = fault.resolve(&nodes(3), &paused, &roles(Some("n2"))).unwrap_err();
     assert_eq!(again.to_string(), "candidate n2 is already paused");
@@ -263,7 +273,10 @@ fn the_newest_log_is_that_of_the_highest_term_and_then_of_the_highest_index() {
     assert_eq!(hit(&[], &well), "no node reports the length of its log");
     let down = State { down: BTreeSet::from(["n2".into()]), ..State::default() };
     let only = [("n2", (3, 1)), ("n1", (2, 9)), ("n3", (2, 9))];
-    assert_eq!(hit(&only, &down), "no node can be hit: n3 is not the newest");
+    assert_eq!(
+        hit(&only, &down),
+        "no node can be targeted: n3 is not the node with the most recent log"
+    );
 }
 
 #[test]
@@ -283,12 +296,15 @@ fn a_cluster_shrinks_to_nodes_that_run_and_never_twice_at_once() {
     let only_one_runs = State { down: names(&["n1", "n2", "n3", "n4"]), ..State::default() };
     assert_eq!(
         gone(&only_one_runs).unwrap_err().to_string(),
-        "2 members must stay, but only 1 of them run"
+        "2 members must remain in the cluster, but only 1 of them are running"
     );
     let shrunk = State { removed: names(&["n3"]), ..State::default() };
     assert!(gone(&shrunk).unwrap_err().to_string().starts_with("another fault has removed n3"));
     let refused = |fault: Fault| fault.validate(&nodes(3)).unwrap_err();
     assert_eq!(refused(shrink(&["n1", "n2", "n3"], 3)), "`to` is 3; it must be from 1 to 2");
     assert_eq!(refused(shrink(&["n1", "n2", "n3"], 0)), "`to` is 0; it must be from 1 to 2");
-    assert_eq!(refused(shrink(&["n1", "n2"], 1)), "`order` names 2 of 3 nodes");
+    assert_eq!(
+        refused(shrink(&["n1", "n2"], 1)),
+        "`order` must list every node, but it lists 2 of 3 nodes"
+    );
 }

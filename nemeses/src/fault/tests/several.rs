@@ -65,7 +65,12 @@ fn a_minority_leaves_a_majority_and_a_majority_does_not() {
         let names = nodes(n);
         let order: Vec<&str> = names.iter().map(String::as_str).collect();
         let nobody = killed("minority", &order, None).validate(&names).unwrap_err();
-        assert_eq!(nobody, format!("{n} nodes are too few for a `minority`; it needs at least 3"));
+        assert_eq!(
+            nobody,
+            format!(
+                "a cluster of {n} nodes is too small for the target `minority`, which needs at least 3"
+            )
+        );
     }
 }
 
@@ -124,16 +129,20 @@ fn what_hits_one_by_its_nature_takes_no_several() {
     let majority = json!({"majority": {"order": FIVE}});
     for kind in ["transfer", "membership", "replace"] {
         let refused = fault(json!({kind: {"target": majority}})).validate(&nodes(5)).unwrap_err();
-        assert_eq!(refused, format!("a `majority` is several nodes, but a `{kind}` hits one"));
+        assert_eq!(
+            refused,
+            format!("a `majority` is several nodes, but a `{kind}` fault can target only one")
+        );
     }
     let power =
         fault(json!({"power": {"hits": {"one": majority}}})).validate(&nodes(5)).unwrap_err();
     assert_eq!(
         power,
-        "`one` hits one node, but a `majority` is several; write `hits = \"majority\"`"
+        "`one` targets a single node, but a `majority` is several nodes; use `hits = \
+         \"majority\"` instead"
     );
     let short = killed("majority", &["n1", "n2"], None).validate(&nodes(5)).unwrap_err();
-    assert_eq!(short, "`order` names 2 of 5 nodes");
+    assert_eq!(short, "`order` must list every node, but it lists 2 of 5 nodes");
 }
 
 #[test]
@@ -142,7 +151,7 @@ fn who_cannot_be_hit_changes_places_and_where_too_few_are_left_nobody_is_hit() {
     assert_eq!(hit(&majority, 5, &["n2"]).unwrap().nodes, ["n4", "n5", "n1"]);
     assert_eq!(
         hit(&majority, 5, &["n2", "n4", "n3"]).unwrap_err().to_string(),
-        "the fault needs 3 nodes at once, but only 2 can be hit: n4 is already down"
+        "the fault needs 3 nodes at once, but only 2 can be targeted: n4 is already down"
     );
 }
 
@@ -160,11 +169,11 @@ fn the_leader_is_among_them_or_not_as_the_plan_says() {
     assert_eq!(hit(&killed("majority", &first, Some(false)), 3, &[]).unwrap().nodes, ["n2", "n3"]);
     assert_eq!(
         hit(&killed("majority", &first, Some(false)), 3, &["n3"]).unwrap_err().to_string(),
-        "the fault needs 2 nodes at once, but only 1 can be hit: n1 is the leader"
+        "the fault needs 2 nodes at once, but only 1 can be targeted: n1 is the leader"
     );
     assert_eq!(hit(&with, 5, &["n1"]).unwrap_err().to_string(), "node n1 is already down");
     let nobody = with.resolve(&nodes(5), &State::default(), &Roles::default()).unwrap_err();
-    assert_eq!(nobody.to_string(), "no node says that it is the leader");
+    assert_eq!(nobody.to_string(), "no node reports itself as the leader");
 }
 
 #[test]
@@ -188,7 +197,7 @@ fn a_word_stands_for_itself_with_all_that_may_be_left_out() {
         assert_eq!(alone, written(json!({"kill": {"target": {word: {}}}})));
         assert_eq!(
             alone.validate(&nodes(3)).unwrap_err(),
-            "`order` is empty, so no node can be hit"
+            "`order` is empty, so no node can be targeted"
         );
         alone.open_order().expect("it is to be drawn").extend(nodes(3));
         assert_eq!((alone.validate(&nodes(3)), alone.open_order()), (Ok(()), None));

@@ -38,7 +38,7 @@ fn a_cluster_grows_by_the_spare_nodes_that_are_free_in_their_order() {
     let expected = |joined: &[&str]| State { joined: names(joined), ..State::default() };
     assert_eq!(joined(&["n6", "n4", "n5"]), Ok(expected(&["n4", "n6"])));
     assert_eq!(joined(&["n5"]), Ok(expected(&["n5"])), "one that is free is better than none");
-    assert_eq!(joined(&[]).unwrap_err().to_string(), "no spare node is free");
+    assert_eq!(joined(&[]).unwrap_err().to_string(), "no spare node is available");
 }
 
 #[test]
@@ -66,7 +66,10 @@ fn who_joined_by_a_fault_is_neither_removed_nor_replaced_by_another() {
     let leader = TargetChoice::Leader;
     for fault in [replace(leader.clone()), Fault::Membership(Membership { target: leader })] {
         let why = resolve(&fault, &["n5"], &now).unwrap_err().to_string();
-        assert_eq!(why, "leader n4 is a spare node, which leaves by itself");
+        assert_eq!(
+            why,
+            "leader n4 is a spare node, which is removed when the fault that added it is healed"
+        );
     }
 }
 

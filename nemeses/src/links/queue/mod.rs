@@ -43,7 +43,7 @@ impl Queue {
     /// Binds the queue of the calling thread's network namespace and starts to answer for it.
     pub(super) fn open(seed: u64) -> Result<Queue> {
         let bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
-            .map_err(Error::system("make an eventfd"))?;
+            .map_err(Error::system("create an eventfd"))?;
         let heard = bell.try_clone().map_err(Error::system("duplicate an eventfd"))?;
         let (orders, inbox) = sync_channel(4);
         let server = QueueServer::new(
@@ -56,7 +56,7 @@ impl Queue {
         let thread = thread::Builder::new()
             .name("queue".into())
             .spawn(move || server.run())
-            .map_err(Error::system("start the queue's thread"))?;
+            .map_err(Error::system("start the NFQUEUE thread"))?;
         Ok(Queue { orders: Some(orders), bell, thread: Some(thread) })
     }
 
@@ -64,14 +64,14 @@ impl Queue {
     pub(super) fn apply(&self, links: &BTreeMap<AddressPair, Quality>) -> Result<()> {
         let (reply, answer) = sync_channel(1);
         let orders = self.orders.as_ref().expect("the channel is closed by drop alone");
-        let dead = || Error::Unusable("the queue's thread is dead".into());
+        let dead = || Error::Unusable("the NFQUEUE thread has died".into());
         orders.send((links.clone(), reply)).map_err(|_| dead())?;
         self.ring();
         match answer.recv_timeout(ANSWER_LIMIT) {
             Ok(()) => Ok(()),
             Err(RecvTimeoutError::Disconnected) => Err(dead()),
             Err(RecvTimeoutError::Timeout) => Err(Error::Late {
-                what: "turning the queued links".into(),
+                what: "reconfiguring the links that use NFQUEUE".into(),
                 limit_ms: ANSWER_LIMIT.as_millis() as u64,
             }),
         }

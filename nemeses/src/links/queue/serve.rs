@@ -85,14 +85,15 @@ impl QueueServer {
     pub(super) fn run(mut self) {
         // By default the kernel wakes us up to 50 us late, to save power.
         if let Err(error) = nix::sys::prctl::set_timerslack(1) {
-            tracing::warn!(%error, "delays will be up to 50 us too long");
+            tracing::warn!(%error, "cannot reduce the timer slack; packet delays may be up to 50 us too long");
         }
         loop {
             match self.turn() {
                 Ok(true) => {}
                 Ok(false) => return,
                 Err(error) => {
-                    tracing::error!(%error, "the queue stops: every packet of a queued link is lost from now on");
+                    tracing::error!(%error, "the NFQUEUE thread stopped; from now on, all packets on links that use \
+                         NFQUEUE are lost");
                     return;
                 }
             }

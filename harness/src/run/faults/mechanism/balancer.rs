@@ -46,7 +46,7 @@ impl Injector for Balancer {
             let network = Arc::clone(&self.network);
             let is_reached = update.after.is_reached_by_clients(&self.nodes);
             let report = blocking(move || network.rebalance(before, now, is_reached)).await;
-            update.proofs.push(report.context("change the balancer")?.into());
+            update.proofs.push(report.context("cannot reconfigure the load balancer")?.into());
             Ok(())
         })
     }
@@ -57,7 +57,7 @@ impl Injector for Balancer {
             while resolved.state.balancer.no_ports && Instant::now() < until {
                 let network = Arc::clone(&self.network);
                 let refilled = blocking(move || network.refill_balancer()).await;
-                refilled.context("use up the balancer's ports again")?;
+                refilled.context("cannot exhaust the load balancer's ports again")?;
                 sleep_until(until.min(Instant::now() + REFILL)).await;
             }
             sleep_until(until).await;
@@ -73,11 +73,13 @@ impl Injector for Balancer {
             let network = Arc::clone(&self.network);
             let is_reached = now.is_reached_by_clients(&self.nodes);
             let report = blocking(move || network.prove_exhausted(is_reached)).await;
-            Ok(vec![report.context("probe the balancer before the heal")?.into()])
+            Ok(vec![
+                report.context("cannot probe the load balancer before healing the fault")?.into(),
+            ])
         })
     }
 
     fn verify_healed<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Option<Probe>> {
-        Box::pin(async { Ok(Some(fault.healed("another fault asks for the same"))) })
+        Box::pin(async { Ok(Some(fault.healed("another active fault has the same effect"))) })
     }
 }

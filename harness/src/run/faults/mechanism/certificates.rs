@@ -39,8 +39,8 @@ impl Certificates {
             let ok = shown == *wanted;
             if ok || limit.is_over() {
                 let said = match shown {
-                    Shown::Valid => "its certificate is valid".to_owned(),
-                    Shown::Expired => "its certificate has expired".to_owned(),
+                    Shown::Valid => "the node's certificate is valid".to_owned(),
+                    Shown::Expired => "the node's certificate has expired".to_owned(),
                     Shown::Nothing(why) => why,
                 };
                 let duration_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -77,7 +77,7 @@ impl Injector for Certificates {
                     (Arc::clone(&self.cluster), self.cluster.member(&node).clone());
                 blocking(move || cluster.system().certify(&member, has_expired))
                     .await
-                    .with_context(|| format!("give {node} another certificate"))?;
+                    .with_context(|| format!("cannot replace the certificate of {node}"))?;
             }
             Ok(())
         })
@@ -95,7 +95,7 @@ impl Injector for Certificates {
         Box::pin(async {
             fault.release_world();
             fault.update.proofs = self.see_all(fault, &Shown::Valid).await?;
-            Ok(Some(fault.healed("its node is down")))
+            Ok(Some(fault.healed("the target node is down")))
         })
     }
 }

@@ -85,7 +85,7 @@ impl Injector for Clocks {
             fault.release_world();
             let clocks = fault.resolved.state.clocks.keys();
             fault.update.proofs = self.prove_clocks(clocks, Must::Fit).await?;
-            Ok(Some(fault.healed("no clock was set")))
+            Ok(Some(fault.healed("no clock was changed")))
         })
     }
 
@@ -131,7 +131,9 @@ impl Clocks {
         let Some(why) = why else { return Ok(watch.seen(None)) };
         if watch.last == Some(Look::Unlike) {
             return Ok(watch.seen(Some(
-                "the node's own clock is not as it was set: it reads the time past the vDSO".into(),
+                "the node does not report the time that the fault set, because it reads the clock \
+                 without using the vDSO"
+                    .into(),
             )));
         }
         watch.by = By::Proxy;
@@ -146,7 +148,8 @@ impl Clocks {
         if must == Must::Bite && self.pages()?.is_passed_by(node) {
             watch.ok = false;
             return Ok(watch.seen(Some(format!(
-                "{why}, and it reads the time where no fault reaches, so that a proxy proves nothing"
+                "{why}; the node also reads the clock in a way that bypasses clock faults, so a \
+                 helper process cannot verify the fault in its place"
             ))));
         }
         Ok(watch.seen(Some(why)))
@@ -162,8 +165,8 @@ impl Clocks {
                 let limit = patience(ANSWER_BOUND);
                 let not_before_ns = true_ns();
                 let told = within(&limit, self.cluster.system().wall_clock(member)).await;
-                let Some(told) = told.context("it does not answer in time")?? else {
-                    bail!("it does not tell the time")
+                let Some(told) = told.context("the node did not respond in time")?? else {
+                    bail!("the node does not report its wall-clock time")
                 };
                 Ok(Reading {
                     shown_ns: told.shown_ns,
@@ -173,15 +176,18 @@ impl Clocks {
                 })
             };
             if let Err(error) = watch.look(ask).await {
-                return Some(format!("no answer of its own: {error:#}"));
+                return Some(format!("cannot query the node's clock: {error:#}"));
             }
             watch.rest().await;
         }
-        (!watch.ok).then(|| "its own answers are too coarse".into())
+        (!watch.ok)
+            .then(|| "the times that the node reports are too imprecise to verify the fault".into())
     }
 
     fn pages(&self) -> Result<&Pages> {
-        self.cluster.clocks().context("a plan with clock faults has clocks that can be moved")
+        self.cluster.clocks().context(
+            "the plan has clock faults, but the nodes were started without adjustable clocks",
+        )
     }
 }
 
@@ -267,11 +273,13 @@ fn read_by_proxy(page: &Path) -> Result<Reading> {
     let mut command = Command::new(squall_program());
     command.arg("__clocks").env_clear().stdin(Stdio::null()).stdout(Stdio::piped());
     let (child, _) = clock::spawn(&mut command, page, Command::spawn)?;
-    let output = child.wait_with_output().context("hear from the clock's reader")?;
+    let output = child
+        .wait_with_output()
+        .context("cannot read the output of the helper process that reads the clock")?;
     let said = String::from_utf8_lossy(&output.stdout);
     let readings: Vec<i64> = said.split_whitespace().filter_map(|word| word.parse().ok()).collect();
     let [before_ns, shown_ns, after_ns] = readings[..] else {
-        bail!("the clock's reader said `{}`", said.trim())
+        bail!("unexpected output from the helper process that reads the clock: `{}`", said.trim())
     };
     let true_minus_monotonic_ns = true_ns() - monotonic_ns();
     Ok(Reading {

@@ -53,7 +53,7 @@ impl Injector for Commands {
         Box::pin(async {
             fault.release_world();
             fault.update.proofs = self.tell(&fault.update.change.end, Step::End).await;
-            Ok(Some(fault.healed("nothing was to be ended")))
+            Ok(Some(fault.healed("no command had to be run to heal the fault")))
         })
     }
 

@@ -27,7 +27,7 @@ impl Cuts {
         let network = Arc::clone(&self.network);
         let (cuts, links) = (state.cuts.clone(), state.links.clone());
         let report = blocking(move || network.prove(&cuts, &links)).await;
-        report.map(Proof::from).context("probe the links")
+        report.map(Proof::from).context("cannot probe the links between nodes")
     }
 }
 
@@ -75,7 +75,7 @@ impl Injector for Cuts {
     fn find_leftover(&self) -> Work<'_, Option<String>> {
         Box::pin(async {
             let Proof { ok, links, .. } = self.prove(&State::default()).await?;
-            Ok((!ok).then(|| format!("not every link is whole: {links:?}")))
+            Ok((!ok).then(|| format!("some links are still cut: {links:?}")))
         })
     }
 }

@@ -51,12 +51,14 @@ impl Injector for Disks {
             update.proofs.extend(self.replace_liars(liars, change, after).await?);
             for (node, trouble) in others {
                 let changed = self.trouble_disk(node, trouble, change, after).await;
-                let changed = changed.with_context(|| format!("change the disk of {node}"))?;
+                let changed = changed.with_context(|| {
+                    format!("cannot change the fault state of the disk of {node}")
+                })?;
                 update.proofs.extend(changed);
             }
             for (node, cut) in &update.change.cuts_of_power {
                 let left = self.leave_bytes(node, *cut).await;
-                let left = left.with_context(|| format!("probe the disk of {node}"))?;
+                let left = left.with_context(|| format!("cannot probe the disk of {node}"))?;
                 update.power_cuts.insert(node.clone(), (*cut, left));
             }
             Ok(())
@@ -98,7 +100,7 @@ impl Injector for Disks {
             }
             // What was seen while the change was applied is not of the power.
             fault.update.proofs = self.prove_power(fault.resolved, &fault.update.after).await?;
-            Ok(Some(fault.healed("another fault keeps it down")))
+            Ok(Some(fault.healed("another fault keeps the node down")))
         })
     }
 
@@ -128,7 +130,10 @@ impl Disks {
                 None => disk.cut_power(cut).map(|_| None).map_err(Into::into),
             });
             proofs.extend(
-                report.await.with_context(|| format!("cut the power of {node}"))?.map(Proof::from),
+                report
+                    .await
+                    .with_context(|| format!("cannot simulate a power failure on {node}"))?
+                    .map(Proof::from),
             );
             self.cluster.finish_power_failure(&node)?;
         }
@@ -145,7 +150,9 @@ impl Disks {
             let trouble = now.disks.get(node).cloned().unwrap_or_default().with_power();
             let report = self.prove_disk(node, trouble.clone(), trouble, true).await;
             proofs.extend(
-                report.with_context(|| format!("probe the disk of {node}"))?.map(Proof::from),
+                report
+                    .with_context(|| format!("cannot probe the disk of {node}"))?
+                    .map(Proof::from),
             );
         }
         Ok(proofs)
@@ -157,11 +164,12 @@ impl Disks {
         let is_damaged = |node: &String| self.cluster.disk(node).is_some_and(Disk::is_damaged);
         let changes = |node: &String| change.disks.contains_key(node);
         if !resolved.state.disks.keys().any(changes) {
-            "other faults ask for the same"
+            "other active faults have the same effect"
         } else if resolved.state.disks.keys().any(is_damaged) {
-            "nothing more is damaged; what was stays, and its node does not run on it"
+            "no new data is being corrupted, but the existing corruption remains and the node is \
+             not running"
         } else {
-            "its node is down"
+            "the target node is down"
         }
     }
 
@@ -203,7 +211,9 @@ impl Disks {
         for (node, trouble) in &liars {
             let report = self.prove_disk(node, (*trouble).clone(), (*trouble).clone(), true).await;
             proofs.extend(
-                report.with_context(|| format!("probe the disk of {node}"))?.map(Proof::from),
+                report
+                    .with_context(|| format!("cannot probe the disk of {node}"))?
+                    .map(Proof::from),
             );
         }
         Ok(proofs)
@@ -237,10 +247,10 @@ impl Disks {
         let report = self.prove_disk(node, trouble.clone(), before, is_worse).await?;
         Ok(report.map(|mut report| {
             if misplaced > 0 {
-                report.said += &format!("; {misplaced} writes of the node had landed elsewhere");
+                report.said += &format!("; {misplaced} of the node's writes were misdirected");
             }
             if damage_ends && disk.is_damaged() {
-                report.said += "; what is damaged stays so";
+                report.said += "; data that is already corrupted stays corrupted";
             }
             Proof::from(report)
         }))
@@ -341,7 +351,7 @@ impl Disks {
 
     fn disk(&self, node: &str) -> Result<Disk> {
         let disk = self.cluster.disk(node).cloned();
-        disk.with_context(|| format!("{node} has no disk of ours"))
+        disk.with_context(|| format!("{node} does not run on Squall's FUSE disk"))
     }
 }
 
@@ -356,7 +366,7 @@ pub(in crate::run::faults) enum Witness {
 fn cut_while_held(disk: &Disk, node: String, cut: Cut) -> Result<DiskReport> {
     let began = std::time::Instant::now();
     let lost = Some(disk.cut_power(cut)?);
-    let said = "what the node had asked of its folder was held, and never done".to_owned();
+    let said = "the node's pending file operation was blocked and never executed".to_owned();
     let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
     Ok(DiskReport { ok: true, node, said, lost, flips: Vec::new(), took_us })
 }
@@ -369,7 +379,7 @@ fn new_rot<'a>(trouble: &'a Trouble, before: &Trouble) -> Option<&'a Rot> {
 /// Names what is left of a fault on a node's disk.
 fn leftover(node: &str, trouble: &Trouble) -> Option<String> {
     (*trouble != Trouble::default())
-        .then(|| format!("the disk of {node} is in trouble: {trouble:?}"))
+        .then(|| format!("the disk of {node} still has a fault: {trouble:?}"))
 }
 
 #[cfg(test)]
@@ -382,7 +392,7 @@ mod tests {
         let left = leftover("n2", &Trouble { full: true, ..Trouble::default() });
         let left = left.expect("a disk without room");
         assert!(
-            left.starts_with("the disk of n2 is in trouble: ") && left.contains("full: true"),
+            left.starts_with("the disk of n2 still has a fault: ") && left.contains("full: true"),
             "{left}"
         );
     }

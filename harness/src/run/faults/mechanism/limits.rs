@@ -90,9 +90,7 @@ impl Injector for Limits {
                 if let Some(spare) = limits.and_then(|limits| limits.spare_descriptors) {
                     let proof = self.limit_descriptors(node, Some(spare)).await?;
                     if proof.is_some_and(|proof| !proof.ok) {
-                        bail!(
-                            "{node} was started again and does not have the limit of descriptors that it had"
-                        );
+                        bail!("{node} lost its file descriptor limit when it was restarted");
                     }
                 }
             }
@@ -103,7 +101,7 @@ impl Injector for Limits {
     fn verify_healed<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Option<Probe>> {
         Box::pin(async {
             if fault.resolved.state.down.is_empty() {
-                return Ok(Some(fault.healed("its node is down")));
+                return Ok(Some(fault.healed("the target node is down")));
             }
             // Its nodes were killed for want of memory, or meanwhile by another fault. What is left
             // to see is that they are back.
@@ -128,7 +126,7 @@ impl Limits {
         }
         let mut proofs = Vec::new();
         while let Some(burnt) = burning.join_next().await {
-            proofs.push(burnt.context("the task of a limit")??);
+            proofs.push(burnt.context("the task that applies a resource limit panicked")??);
         }
         Ok(proofs)
     }
@@ -144,8 +142,9 @@ impl Limits {
             let hog = |bytes| groups::hog(&group, bytes);
             Ok(load::exhaust(&group, spare_kib, init_pid, hog, MEMORY_BOUND)?)
         };
-        let exhausted =
-            blocking(exhaust).await.with_context(|| format!("take the memory of {node}"))?;
+        let exhausted = blocking(exhaust)
+            .await
+            .with_context(|| format!("cannot limit the memory of {node}"))?;
         if exhausted.ok {
             self.cluster.wait_gone(node, MEMORY_BOUND).await?;
         }
@@ -158,7 +157,7 @@ impl Limits {
             group.limit_memory(None)?;
             Ok(())
         };
-        blocking(lift).await.with_context(|| format!("give {node} its memory back"))
+        blocking(lift).await.with_context(|| format!("cannot remove the memory limit of {node}"))
     }
 
     async fn limit_descriptors(&self, node: &str, spare: Option<u32>) -> Result<Option<Proof>> {
@@ -176,8 +175,9 @@ impl Limits {
             let done = limits.limit(init_pid, spare)?;
             Ok((limits, done))
         };
-        let (limits, done) =
-            blocking(limit).await.with_context(|| format!("limit the descriptors of {node}"))?;
+        let (limits, done) = blocking(limit)
+            .await
+            .with_context(|| format!("cannot limit the file descriptors of {node}"))?;
         self.descriptors
             .lock()
             .expect("no holder of this lock panics")
@@ -193,6 +193,6 @@ async fn limit_cpu(node: String, group: NodeGroup, percent: Option<u32>) -> Resu
         Ok(load::prove_cpu(&group, percent, || groups::burner(&group), BURN_BOUND)?)
     };
     let burnt = blocking(prove).await;
-    let burnt = burnt.with_context(|| format!("limit the processor time of {node}"))?;
+    let burnt = burnt.with_context(|| format!("cannot limit the CPU time of {node}"))?;
     Ok(Proof::from(burnt).on(&node))
 }

@@ -40,7 +40,7 @@ impl Injector for Links {
             let Some(links) = update.change.network.clone() else { return Ok(()) };
             let (network, turned) = (Arc::clone(&self.network), update.change.turned.clone());
             let changed = blocking(move || network.apply(&links, &turned)).await;
-            let (links, prepared) = changed.context("change links")?;
+            let (links, prepared) = changed.context("cannot reconfigure the network links")?;
             (update.links, update.prepared) = (Some(links), prepared);
             Ok(())
         })
@@ -58,7 +58,7 @@ impl Injector for Links {
         Box::pin(async {
             let better = prove_better(&self.network, &mut fault.update).await?;
             fault.update.proofs.extend(better);
-            Ok(Some(fault.healed("other faults ask for the same, or hide it")))
+            Ok(Some(fault.healed("other active faults have the same effect or mask this fault")))
         })
     }
 
@@ -80,7 +80,7 @@ pub(super) async fn prove_changed(
     let (network, turned) = (Arc::clone(network), update.change.turned.clone());
     let mut prepared = std::mem::take(&mut update.prepared);
     let report = blocking(move || network.prove_turned(&turned, &mut prepared)).await;
-    report.map(Proof::from).map(Some).context("probe the links that changed")
+    report.map(Proof::from).map(Some).context("cannot probe the links that changed")
 }
 
 /// Like [`prove_changed`] for links that only became better. Where nothing can be seen of that,

@@ -95,7 +95,7 @@ impl Injector for Processes {
         Box::pin(async {
             if fault.part == Part::Motion {
                 // Nothing was continued: the node was killed meanwhile, or another pause holds it.
-                return Ok(Some(fault.healed("not paused by this fault any more")));
+                return Ok(Some(fault.healed("the node is no longer paused by this fault")));
             }
             Ok(Some(prove_returns(&self.cluster, fault).await))
         })
@@ -108,8 +108,8 @@ impl Injector for Processes {
                 let is_paused = move || Ok(process::is_paused(init_pid)?);
                 let stays_paused =
                     blocking(move || holds_throughout(SIGNAL_BOUND, is_paused)).await;
-                if stays_paused.context("look at the processes")? {
-                    return Ok(Some(format!("all processes of {} are stopped", member.id)));
+                if stays_paused.context("cannot read the state of the node's processes")? {
+                    return Ok(Some(format!("all processes of {} are still paused", member.id)));
                 }
             }
             Ok(None)
@@ -172,10 +172,10 @@ pub(super) async fn prove_returns(cluster: &Cluster, fault: &mut Transition<'_>)
 /// Shows that a process is back. If the system counts its starts and answers, it says so itself.
 async fn prove_return(cluster: &Cluster, node: &str, still_down: bool, until: Instant) -> Seen {
     if cluster.has_departed(node) {
-        return Seen::nothing_of(node, true, "it left the cluster meanwhile");
+        return Seen::nothing_of(node, true, "the node has left the cluster in the meantime");
     }
     if still_down {
-        return Seen::nothing_of(node, true, "another fault keeps it down");
+        return Seen::nothing_of(node, true, "another fault keeps the node down");
     }
     // That its program runs again was seen when it was launched. It may be gone by now: by itself,
     // which is a finding of its own, or by the next fault. What is left to ask is whether it is a

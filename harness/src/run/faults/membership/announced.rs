@@ -64,9 +64,9 @@ impl Membership {
         }
         for (node, life) in goal.enter.iter().zip(lives_before) {
             let how = match (lives(node) == life, self.cluster.is_spare(node)) {
-                (true, _) => "stayed a member",
-                (false, true) => "was never there before",
-                (false, false) => "came back as a new member with nothing",
+                (true, _) => "remained a member",
+                (false, true) => "joined for the first time",
+                (false, false) => "rejoined as a new member without data",
             };
             let served = self.see_serving(node, how, patience.bound).await;
             if served.ok {
@@ -100,7 +100,7 @@ impl Membership {
     async fn pursue(&self, goal: &Goal, patience: Patience) -> Result<(bool, String)> {
         let mut since = Instant::now();
         let mut turn: Option<MutexGuard<'_, ()>> = None;
-        let mut last = "other members come or go all the time".to_owned();
+        let mut last = "other membership changes were in progress the whole time".to_owned();
         loop {
             if turn.is_none() {
                 match timeout_at(self.deadline(patience, since), self.turn.lock()).await {
@@ -139,7 +139,7 @@ impl Membership {
         };
         let list = standing.members();
         if !list.votes(&leader.id) {
-            return Ok(stuck(format!("{}, which leads, is no member any more", leader.id), false));
+            return Ok(stuck(format!("the leader {} is no longer a member", leader.id), false));
         }
         let down = self.world.lock().await.desired().down;
         let look = |node: &str| NodeState {
@@ -155,18 +155,26 @@ impl Membership {
             self.cluster.record(node, |node| node.votes());
         }
         if goal.is_reached(&list) && !goal.enter.iter().any(|node| look(node).is_yet_to_run()) {
-            return Ok(Round::Reached(format!("{} shows it", leader.id)));
+            return Ok(Round::Reached(format!(
+                "the leader {} reports the requested membership",
+                leader.id
+            )));
         }
         let under_way = goal.is_under_way(&list);
-        let mut why = "another fault keeps down who is to come".to_owned();
+        let mut why = "another fault keeps the joining node down".to_owned();
         for step in goal.steps(&leader.id, &list, look) {
             let members: BTreeSet<&String> = sorting::set(list.voters.iter().chain(list.learners));
             match self.take(&step, &leader, &members).await? {
                 Asked::Done => return Ok(Round::Done),
-                Asked::NotYet(said) => why = format!("{} refused: {said}", leader.id),
-                Asked::Unknown(said) => why = format!("{} did not say: {said}", leader.id),
+                Asked::NotYet(said) => why = format!("{} rejected the request: {said}", leader.id),
+                Asked::Unknown(said) => {
+                    why = format!("{} did not confirm the request: {said}", leader.id)
+                }
                 Asked::Refused(said) => {
-                    return Ok(Round::Hopeless(format!("{} refused for good: {said}", leader.id)));
+                    return Ok(Round::Hopeless(format!(
+                        "{} rejected the request permanently: {said}",
+                        leader.id
+                    )));
                 }
             }
         }

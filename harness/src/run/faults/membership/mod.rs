@@ -95,13 +95,13 @@ impl Injector for Membership {
                 || (!change.add.is_empty()
                     && self.cluster.system().joining() == Joining::Announced);
             if is_swept && proofs.iter().any(|proof| !proof.ok) {
-                warn!(id = fault.id, ?proofs, "not healed yet");
+                warn!(id = fault.id, ?proofs, "the membership fault is not healed yet");
                 self.lingering.lock().expect("no holder of this lock panics").insert(fault.id);
                 return Ok(None);
             }
             let ok = proofs.iter().all(|proof| proof.ok || proof.answered.is_some());
             Ok(Some(match proofs.len() {
-                0 => Probe::One(Seen::nothing(true, "nothing is to be healed")),
+                0 => Probe::One(Seen::nothing(true, "there is nothing to heal")),
                 1 => Probe::Request { ok, proof: Box::new(proofs.remove(0)) },
                 _ => Probe::of_proofs(ok, proofs),
             }))
@@ -228,7 +228,7 @@ impl Membership {
             change.add.iter().for_each(|node| self.cluster.settle(node));
         }
         if !ok {
-            warn!(?proofs, "the members are not those of the plan");
+            warn!(?proofs, "the cluster's membership differs from the plan");
         }
         let lingering =
             std::mem::take(&mut *self.lingering.lock().expect("no holder of this lock panics"));

@@ -20,7 +20,7 @@ pub(crate) const INJECT_BOUND: Duration = Duration::from_secs(2);
 pub(crate) const HEAL_BOUND: Duration = Duration::from_secs(10);
 
 /// What is said where nobody can be asked.
-pub(crate) const NO_LEADER: &str = "no node takes itself for the leader";
+pub(crate) const NO_LEADER: &str = "no node reports itself as the leader";
 
 /// Between two requests.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
@@ -123,18 +123,21 @@ impl Membership {
         while !ok && began.elapsed() < bound {
             if let Some((leader, standing)) = self.newest_leader().await {
                 if request.holds(&leader.id, &standing.members()) {
-                    (ok, said) = (true, format!("{} shows it", leader.id));
+                    (ok, said) =
+                        (true, format!("the leader {} reports the requested state", leader.id));
                     break;
                 }
                 said = match self.ask_leader(&leader, &request.rest(&standing.members())).await {
                     Asked::Done => {
                         ok = true;
-                        format!("{} did it", leader.id)
+                        format!("{} carried out the request", leader.id)
                     }
                     Asked::NotYet(why) | Asked::Refused(why) => {
-                        format!("{} refused: {why}", leader.id)
+                        format!("{} rejected the request: {why}", leader.id)
                     }
-                    Asked::Unknown(why) => format!("{} did not say: {why}", leader.id),
+                    Asked::Unknown(why) => {
+                        format!("{} did not confirm the request: {why}", leader.id)
+                    }
                 };
             }
             if !ok {
@@ -152,7 +155,7 @@ impl Membership {
         let system = self.cluster.system();
         match request {
             SystemRequest::Members { add, remove } if add.is_empty() && remove.is_empty() => {
-                Asked::Unknown("a change of the members is not finished".into())
+                Asked::Unknown("a membership change is still in progress".into())
             }
             SystemRequest::Members { add, remove } => {
                 let members = |names: &[String]| {

@@ -53,10 +53,12 @@ impl Membership {
     pub(in crate::run::faults) async fn reunite(&self, secession: Secession) -> Result<String> {
         let Secession { leader, mut others, mut request } = secession;
         let answer = match request.join_next().await.transpose()? {
-            Some(Asked::Done) => "did it".to_owned(),
-            Some(Asked::NotYet(why) | Asked::Refused(why)) => format!("refused: {why}"),
-            Some(Asked::Unknown(why)) => format!("did not say: {why}"),
-            None => "was not asked".to_owned(),
+            Some(Asked::Done) => "carried out the membership change".to_owned(),
+            Some(Asked::NotYet(why) | Asked::Refused(why)) => {
+                format!("rejected the membership change: {why}")
+            }
+            Some(Asked::Unknown(why)) => format!("did not confirm the membership change: {why}"),
+            None => "was not sent the membership change".to_owned(),
         };
         let removed = self.world.lock().await.desired().removed;
         others.retain(|other| !removed.contains(other));
@@ -65,7 +67,7 @@ impl Membership {
             return Ok(format!("{leader} {answer}"));
         }
         let led = self.ask_until(&SystemRequest::Lead(leader.clone()), INJECT_BOUND).await;
-        let leads = if led.ok { "leads again" } else { "does not lead again" };
+        let leads = if led.ok { "is the leader again" } else { "did not become the leader again" };
         Ok(format!("{leader} {answer}; it {leads}"))
     }
 }

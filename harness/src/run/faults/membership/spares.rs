@@ -70,7 +70,8 @@ impl Membership {
         }
         for node in &change.join {
             let is_new = newcomers.contains(node);
-            let how = if is_new { "was never there before" } else { "came back with what it had" };
+            let how =
+                if is_new { "joined for the first time" } else { "rejoined with its old data" };
             proofs.push(Proof::from(self.see_serving(node, how, bound).await));
         }
         for node in &change.leave {
@@ -94,8 +95,11 @@ impl Membership {
     pub(super) async fn see_serving(&self, node: &str, how: &str, bound: Duration) -> Answered {
         let began = Instant::now();
         let (ok, said) = match self.cluster.ask_ready(node, bound).await {
-            Ok(_) => (true, format!("{node}, which {how}, votes and serves")),
-            Err(why) => (false, format!("{node} was taken in and does not serve: {why}")),
+            Ok(_) => (true, format!("{node} {how}, and is now a voter and serves requests")),
+            Err(why) => (
+                false,
+                format!("{node} was added to the cluster but does not serve requests: {why}"),
+            ),
         };
         Answered { ok, said, duration_us: micros(began.elapsed()) }
     }
@@ -109,7 +113,10 @@ impl Membership {
         }
         Ok(Some(Proof::from(Answered {
             ok: true,
-            said: format!("{node} is out, and {}", self.cluster.how_it_ended(node)),
+            said: format!(
+                "{node} was removed from the cluster, and {}",
+                self.cluster.how_it_ended(node)
+            ),
             duration_us: micros(began.elapsed()),
         })))
     }

@@ -75,12 +75,12 @@ impl fmt::Display for Point {
         write!(formatter, "{}{}", self.site, role.unwrap_or_default())?;
         let Some((phase, count)) = self.after else { return Ok(()) };
         let event = match phase {
-            Phase::Return => "its return",
+            Phase::Return => "the node's restart",
             Phase::Election => "an election",
-            Phase::Members => "a change of members",
+            Phase::Members => "a membership change",
             Phase::Compaction => "a compaction",
         };
-        write!(formatter, ", number {count} after {event}")
+        write!(formatter, ", file operation {count} after {event}")
     }
 }
 
@@ -255,7 +255,7 @@ fn purpose(file: &Path) -> String {
     let text = file.to_string_lossy();
     match &*text {
         "" => return "the whole disk".into(),
-        "." => return "the data folder".into(),
+        "." => return "the data directory".into(),
         _ => {}
     }
     let mut purpose = String::new();
@@ -292,7 +292,7 @@ mod tests {
         assert_eq!(of("member/wal/0000000000000001-0000000000000a12.wal"), "member/wal/#.wal");
         assert_eq!(of("member/snap/db"), "member/snap/db");
         assert_eq!(of("pg_wal/000000010000000000000001"), "pg_wal/#");
-        assert_eq!([of("log"), of("."), of("")], ["log", "the data folder", "the whole disk"]);
+        assert_eq!([of("log"), of("."), of("")], ["log", "the data directory", "the whole disk"]);
     }
 
     /// Points, and a clock in milliseconds.
@@ -329,13 +329,16 @@ mod tests {
         assert_eq!(name(2_001, Act::Rename, "snap/7"), "rename to snap/# of the leader");
         for count in 1..=COUNTED {
             let expected =
-                format!("sync of wal/# of the leader, number {count} after a compaction");
+                format!("sync of wal/# of the leader, file operation {count} after a compaction");
             assert_eq!(name(2_002, Act::Sync, "wal/2"), expected);
         }
         assert_eq!(name(2_003, Act::Sync, "wal/2"), "sync of wal/# of the leader");
         let elected =
             scene.0.see(scene.at(4_000), ("n1", Act::Sync, Path::new("vote")), Some("n2"));
-        assert_eq!(elected.to_string(), "sync of vote of a follower, number 1 after an election");
+        assert_eq!(
+            elected.to_string(),
+            "sync of vote of a follower, file operation 1 after an election"
+        );
     }
 
     #[test]
@@ -397,7 +400,10 @@ mod tests {
         scene.0.arm(scene.at(2_000));
         scene.0.crash_at(scene.at(2_000), "n1", &usual);
         let first = scene.see(2_500, Act::Write, "wal/1");
-        assert_eq!(first.to_string(), "write of wal/# of the leader, number 1 after its return");
+        assert_eq!(
+            first.to_string(),
+            "write of wal/# of the leader, file operation 1 after the node's restart"
+        );
         assert!(scene.is_due(2_500, &first));
         scene.0.crash_at(scene.at(2_500), "n1", &first);
         let second = scene.see(3_000, Act::Sync, "wal/1");

@@ -112,11 +112,16 @@ impl Triggers {
                     .any(|node| self.cluster.disk(&node.id).is_none()) =>
             {
                 let instead = when.without_disks().filter(|_| traces);
-                let instead =
-                    instead.ok_or("no disk of ours can hold here; `squall doctor` says why")?;
+                let instead = instead.ok_or(
+                    "needs the FUSE disk, which is not available; run `squall doctor` to see \
+                         why",
+                )?;
                 let event = self.be_told(&instead, deadline).await;
-                let what = format!("{instead}, for want of a disk that holds fsyncs");
-                return event.map(|event| Event { what, ..event }).ok_or("did not come");
+                let what = format!(
+                    "{instead} (a substitute trigger, because fsync cannot be delayed without the \
+                     FUSE disk)"
+                );
+                return event.map(|event| Event { what, ..event }).ok_or("did not occur in time");
             }
             When::BeforeFsync(_) | When::CrashPoint {} | When::BeforePacket(_)
                 if when.is_traced() && !traces =>
@@ -137,7 +142,7 @@ impl Triggers {
             let point = event.kept.as_ref().and_then(|kept| kept.point.clone());
             point.unwrap_or_else(|| when.to_string())
         };
-        event.map(|event| Event { what: what(&event), ..event }).ok_or("did not come")
+        event.map(|event| Event { what: what(&event), ..event }).ok_or("did not occur in time")
     }
 
     /// Says that a fault is about to be injected: it may begin a phase for crashes that wait.
