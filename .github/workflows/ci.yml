@@ -9,6 +9,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install stable --profile minimal --component rustfmt,clippy && rustup default stable
+      # .ci/docs installs mdBook and lychee with it, instead of compiling them.
+      - uses: mamba-org/setup-micromamba@v2
       - run: bash .ci/run
       - if: failure()
         uses: actions/upload-artifact@v4
