@@ -22,7 +22,7 @@ pub(super) static RULE: Rule = Rule {
     functions: FUNCTIONS,
     judge: |object, _| judge(object, false),
     observes,
-    kept: "kept its total and no balance fell below 0",
+    kept: "kept a constant total, and no balance was negative",
     unseen: UNSEEN,
     repeated: None,
 };
@@ -31,7 +31,7 @@ pub(super) static OVERDRAFT: Rule = Rule {
     functions: FUNCTIONS,
     judge: |object, _| judge(object, true),
     observes,
-    kept: "kept its total",
+    kept: "kept a constant total",
     unseen: UNSEEN,
     repeated: None,
 };
@@ -66,23 +66,25 @@ fn judge(object: &Object<'_>, allows_negative: bool) -> Ruling {
         if let Some(account) = &balances.missing {
             let account = shown(account);
             let sentence =
-                format!("{} shows no balance for account {account}", words().reader(read.place));
+                format!("{} returned no balance for account {account}", words().reader(read.place));
             return Ok(Some(alone(
                 &read,
-                "lacks a balance",
+                "is missing an account balance",
                 sentence,
                 format!("{account} has no balance"),
             )));
         }
         if let Some((account, balance)) = balances.negative.as_ref().filter(|_| !allows_negative) {
             let sentence = format!(
-                "{} shows {balance} for account {}",
+                "{} returned a balance of {balance} for account {}",
                 words().reader(read.place),
                 shown(account)
             );
             let mut breach =
-                alone(&read, "has a balance below 0", sentence, format!("{balance} is below 0"));
-            breach.because.push("the model `overdraft-bank` allows balances below 0".to_owned());
+                alone(&read, "has a negative balance", sentence, format!("{balance} is negative"));
+            breach.because.push(
+                "if negative balances are allowed, use the model `overdraft-bank`".to_owned(),
+            );
             return Ok(Some(breach));
         }
         let Some((first, before)) = &first else {
@@ -97,7 +99,8 @@ fn judge(object: &Object<'_>, allows_negative: bool) -> Ruling {
         {
             doubt.get_or_insert_with(|| {
                 format!(
-                    "the reads on lines {} and {} list different accounts with the same total, and one may have been opened or closed",
+                    "the reads on lines {} and {} returned the same total but different sets of \
+                     accounts; an account may have been opened or closed between them",
                     first.seen_line(),
                     read.seen_line()
                 )
@@ -164,15 +167,17 @@ fn alone(read: &Act<'_>, what: &'static str, sentence: String, heart: String) ->
 fn changed(object: &Object<'_>, first: (&Act<'_>, i128), then: (&Act<'_>, i128)) -> Breach {
     let words = Words::about(object.history, &[first.0.place, then.0.place]);
     Breach {
-        what: "changed its total",
+        what: "did not keep a constant total",
         sentence: format!(
-            "{} adds up to {}, and {} to {}",
+            "the balances in {} add up to {}, but those in {} add up to {}",
             words.reader(first.0.place),
             first.1,
             words.reader(then.0.place),
             then.1
         ),
-        because: vec!["transfers move money and leave the total as it is".to_owned()],
+        because: vec![
+            "transfers only move money between accounts, so the total must never change".to_owned(),
+        ],
         exhibits: vec![Exhibit::whole(first.0.place), Exhibit::whole(then.0.place)],
         heart: (then.0.place, format!("total {}, not {}", then.1, first.1)),
     }

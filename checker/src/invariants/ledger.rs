@@ -17,8 +17,8 @@ pub(super) static RULE: Rule = Rule {
     functions: &["transfer"],
     judge: |object, _| judge(object),
     observes: |act| act.is_ok() && movement(act).is_some_and(|(_, amount)| amount < 0),
-    kept: "gave out no more than was put in",
-    unseen: "nothing was taken out of an account",
+    kept: "never paid out more than was deposited",
+    unseen: "no withdrawal succeeded",
     repeated: None,
 };
 
@@ -64,18 +64,18 @@ fn overdrawn(object: &Object<'_>, account: &Value, rest: i128, places: &[usize])
     let taken = object.history.value(object.history.operations[last].argument);
     let of = match account {
         Value::Null => String::new(),
-        account => format!(" of account {}", shown(account)),
+        account => format!(" in account {}", shown(account)),
     };
     Breach {
-        what: "gave out more than was put in",
+        what: "paid out more than was deposited",
         sentence: format!(
-            "transfer {} by {} succeeded at {}, although no more than {rest} can have been left{of}",
+            "transfer {} by {} succeeded at {}, although the balance{of} was at most {rest}",
             shown(&taken),
             words.process(last),
             words.ended(last)
         ),
-        because: vec!["accounts begin with nothing in them".to_owned()],
+        because: vec!["every account starts with a balance of 0".to_owned()],
         exhibits: places.iter().copied().map(Exhibit::whole).collect(),
-        heart: (last, format!("only {rest} was left")),
+        heart: (last, format!("balance at most {rest}")),
     }
 }

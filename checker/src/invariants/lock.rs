@@ -96,18 +96,23 @@ fn held_by_two(object: &Object<'_>, first: Hold, second: Hold) -> Breach {
     let places = [first.acquired, first.left, second.acquired, second.left];
     let words = Words::about(object.history, &places);
     let (one, other) = (words.process(first.acquired), words.process(second.acquired));
-    let because = lease_ms(object.history)
-        .map(|ms| format!("a lock runs out {ms} ms after it was acquired, and this one had not"));
+    let because = lease_ms(object.history).map(|ms| {
+        format!(
+            "a lease expires {ms} ms after the lock is acquired, and the first holder's lease had \
+             not expired yet"
+        )
+    });
     Breach {
         what: "was held by two clients at once",
         sentence: format!(
-            "{one} had acquired it by {} and kept it until {}, and {other} had acquired it by {}",
+            "{one} held the lock from {} until {}, but {other} also acquired it in that interval, \
+             at {}",
             words.ended(first.acquired),
             words.began(first.left),
             words.ended(second.acquired)
         ),
         because: because.into_iter().collect(),
         exhibits: places.iter().copied().map(Exhibit::whole).collect(),
-        heart: (second.acquired, format!("{one} still held it")),
+        heart: (second.acquired, format!("{one} held the lock")),
     }
 }

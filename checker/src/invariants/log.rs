@@ -36,8 +36,8 @@ pub(super) static RULE: Rule = Rule {
     functions: &["send", "poll", "txn", "assign", "subscribe", "crash", "debug-topic-partitions"],
     judge: |object, _| judge(object),
     observes: calls::shows_message,
-    kept: "showed each polled message once, in the order of its offsets",
-    unseen: "no message was read",
+    kept: "delivered each polled message once, in offset order",
+    unseen: "no message was polled",
     repeated: None,
 };
 

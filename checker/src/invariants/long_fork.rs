@@ -22,7 +22,7 @@ pub(super) static RULE: Rule = Rule {
     functions: &["txn", "read", "write"],
     judge: |object, _| judge(object),
     observes: |act| act.is_ok() && is_read(act) == Some(true),
-    kept: "showed its writes to all reads in one order",
+    kept: "showed its writes in the same order to all reads",
     unseen: "no group of keys was read",
     repeated: None,
 };
@@ -91,7 +91,8 @@ fn judge(object: &Object<'_>) -> Ruling {
             if let Some(other) = writes.insert(step.key.to_owned(), write) {
                 let key = shown(&step.key);
                 return Err(format!(
-                    "lines {} and {} both write key {key}, and this model needs one write for each key",
+                    "lines {} and {} both write key {key}, but this model requires that each key \
+                     is written only once",
                     other.line,
                     act.invoked_line()
                 ));
@@ -125,7 +126,8 @@ fn view(
         if writes.get(step.key).is_none_or(|write| write.value != step.value) {
             let (key, value) = (shown(&step.key), shown(&step.value));
             return Err(format!(
-                "the read on line {} saw {value} at key {key}, which nobody wrote",
+                "the read on line {} returned {value} for key {key}, but no operation wrote that \
+                 value",
                 read.seen_line()
             ));
         }
@@ -177,13 +179,18 @@ fn told(object: &Object<'_>, writes: &FxHashMap<String, Write>, fork: Fork<'_>) 
     };
     let of_reads = [of_read(one, value(x), "null"), of_read(other, "null", value(y))];
     Breach {
-        what: "showed two writes in different orders",
+        what: "showed two writes in opposite orders to two reads",
         sentence: format!(
-            "{} saw key {x_name} written and {y_name} not yet, and {} saw {y_name} written and {x_name} not yet",
+            "{} saw the write to key {x_name} but not the write to key {y_name}, while {} saw the \
+             write to {y_name} but not the write to {x_name}",
             words.reader(one),
             words.reader(other)
         ),
-        because: vec!["each key was written once, so one of the two writes came first".to_owned()],
+        because: vec![
+            "this is a long fork: each key was written only once, so all reads must agree on \
+             which write came first"
+                .to_owned(),
+        ],
         exhibits: of_writes.chain(of_reads).collect(),
         heart: (other, format!("{x_name} is missing")),
     }

@@ -182,7 +182,13 @@ pub fn check(history: &History, choice: ModelChoice, options: &Options<'_>) -> V
         let answer = if options.stop.is_some_and(|stop| stop()) {
             unknown(Ended::Stopped.to_string(), Some(Ended::Stopped))
         } else if let Some(operation) = stranger {
-            unknown(format!("{}, and names no key", object::foreign(history, operation)), None)
+            unknown(
+                format!(
+                    "{}, and it has no key, so it may have changed any object",
+                    object::foreign(history, operation)
+                ),
+                None,
+            )
         } else {
             match rule.ruling(&Object { history, places }, choice) {
                 Ok(None) => Answer::Valid(Vec::new()),

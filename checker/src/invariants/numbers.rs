@@ -114,28 +114,30 @@ fn out_of_order(object: &Object<'_>, additions: &[Addition<'_>]) -> Option<Breac
 fn given_twice(object: &Object<'_>, number: i64, first: usize, second: usize) -> Breach {
     let words = Words::about(object.history, &[first, second]);
     Breach {
-        what: "gave a number twice",
+        what: "returned the same value to two additions",
         sentence: format!(
-            "{} got {number} at {}, and {} got it too at {}",
+            "the counter returned {number} to {} at {}, and again to {} at {}",
             words.process(first),
             words.ended(first),
             words.process(second),
             words.ended(second)
         ),
         because: vec![
-            "every addition makes the counter larger, so each gets another number".into(),
+            "every addition increases the counter, so no two additions can return the same value"
+                .into(),
         ],
         exhibits: vec![Exhibit::whole(first), Exhibit::whole(second)],
-        heart: (second, format!("{number} was given already")),
+        heart: (second, format!("{number} already returned")),
     }
 }
 
 fn went_back(object: &Object<'_>, first: (i64, usize), second: (i64, usize)) -> Breach {
     let words = Words::about(object.history, &[first.1, second.1]);
     Breach {
-        what: "went back",
+        what: "went backwards",
         sentence: format!(
-            "{} got {} at {}, and {} began later, at {}, and got {}",
+            "an addition by {} returned {} at {}, but an addition that {} began later, at {}, \
+             returned the lower value {}",
             words.process(first.1),
             first.0,
             words.ended(first.1),
@@ -143,9 +145,9 @@ fn went_back(object: &Object<'_>, first: (i64, usize), second: (i64, usize)) -> 
             words.began(second.1),
             second.0
         ),
-        because: vec!["every addition makes the counter larger".into()],
+        because: vec!["every addition increases the counter".into()],
         exhibits: vec![Exhibit::whole(first.1), Exhibit::whole(second.1)],
-        heart: (second.1, format!("it was {} before", first.0)),
+        heart: (second.1, format!("was already {}", first.0)),
     }
 }
 
@@ -161,13 +163,18 @@ fn out_of_bounds(
     let got = |addition: &Addition<'_>| {
         let place = addition.act.place;
         let number = addition.returned.unwrap_or_default();
-        format!("{} got {number} at {}", words.process(place), words.ended(place))
+        format!(
+            "an addition by {} returned {number} at {}",
+            words.process(place),
+            words.ended(place)
+        )
     };
     let sentence = if new_place == old_place {
-        format!("{}, which the counter cannot have held then", got(new))
+        format!("{}, but the counter cannot have had that value at that time", got(new))
     } else {
         format!(
-            "{}, which cannot be the new value, and {}, which cannot be the old one",
+            "{}, which cannot be the value after that addition, and {}, which cannot be the value \
+             before that addition",
             got(new),
             got(old)
         )
@@ -178,10 +185,14 @@ fn out_of_bounds(
     let heart = if new.act.ended_ns > old.act.ended_ns { new } else { old };
     let exhibits = named.iter().copied().map(Exhibit::whole);
     Breach {
-        what: "gave a number that it did not hold",
+        what: "returned a value that it cannot have had",
         sentence,
-        because: vec!["additions return the new value or the old one, the same throughout".into()],
+        because: vec![
+            "additions must either all return the value after the addition or all return the \
+             value before it"
+                .into(),
+        ],
         exhibits: exhibits.chain(bounds::others(additions, [&new.act, &old.act])).collect(),
-        heart: (heart.act.place, "it held another number".to_owned()),
+        heart: (heart.act.place, "impossible value".to_owned()),
     }
 }

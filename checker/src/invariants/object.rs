@@ -75,7 +75,10 @@ impl<'a> Object<'a> {
             return Vec::new();
         };
         let marked = reads().filter(|read| read.place != last.place && read.has_flag("final"));
-        [(last, "the last one")].into_iter().chain(marked.map(|it| (it, "a final one"))).collect()
+        [(last, "which is the last read")]
+            .into_iter()
+            .chain(marked.map(|it| (it, "which is marked as final")))
+            .collect()
     }
 }
 
@@ -144,7 +147,7 @@ impl<'a> Act<'a> {
     /// model knows.
     pub(super) fn doubt(&self) -> String {
         format!(
-            "the value of `{}` on line {} is not one that this model knows",
+            "`{}` on line {} has a value that this model cannot interpret",
             self.f,
             self.seen_line()
         )

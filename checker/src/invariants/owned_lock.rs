@@ -37,7 +37,7 @@ const fn rule(judge: fn(&Object<'_>, crate::model::ModelChoice) -> Ruling) -> Ru
         functions: &["acquire", "release"],
         judge,
         observes: |act| act.is_ok() && act.f == "acquire",
-        kept: "was held by one client at a time, and released by its owner",
+        kept: "was held by one client at a time, and released only by its owner",
         unseen: "no lock was acquired",
         repeated: None,
     }
@@ -95,7 +95,8 @@ fn judge(object: &Object<'_>, kind: Kind) -> Ruling {
             Ok(Some(released_unheld(object, place)))
         } else {
             Err(format!(
-                "`release` on line {} frees a lock that its process did not hold, and may be that of a client which went on under a new number",
+                "`release` on line {} frees a lock that its process did not hold; the owner may \
+                 have been the same client under an earlier process number",
                 object.history.operations[place].invoke_line()
             ))
         };
@@ -249,19 +250,19 @@ fn held_by_two(object: &Object<'_>, first: &Hold, second: &Hold) -> Breach {
     let words = Words::about(object.history, &places);
     let (holder, taker) = (words.process(one), words.process(other));
     let kept = match first.left {
-        Some(left) => format!("kept it until {}", words.began(left)),
+        Some(left) => format!("held it until {}", words.began(left)),
         None => "never released it".to_owned(),
     };
     Breach {
         what: "was held by two clients at once",
         sentence: format!(
-            "{holder} had acquired it by {} and {kept}, and {taker} had acquired it by {}",
+            "{holder} acquired the lock at {} and {kept}, but {taker} also acquired it at {}",
             words.ended(one),
             words.ended(other)
         ),
         because: Vec::new(),
         exhibits: places.into_iter().map(Exhibit::whole).collect(),
-        heart: (other, format!("{holder} still held it")),
+        heart: (other, format!("{holder} held the lock")),
     }
 }
 
@@ -271,13 +272,13 @@ fn acquired_twice(object: &Object<'_>, first: usize, second: usize) -> Breach {
     Breach {
         what: "was acquired twice by its owner",
         sentence: format!(
-            "{owner} had acquired it by {}, and acquired it again by {} without a release between them",
+            "{owner} acquired the lock at {} and again at {}, without releasing it in between",
             words.ended(first),
             words.ended(second)
         ),
-        because: vec!["the model `reentrant-lock` allows that".to_owned()],
+        because: vec!["if the lock is reentrant, use the model `reentrant-lock`".to_owned()],
         exhibits: vec![Exhibit::whole(first), Exhibit::whole(second)],
-        heart: (second, "its owner held it".to_owned()),
+        heart: (second, "already held by this client".to_owned()),
     }
 }
 
@@ -286,13 +287,13 @@ fn released_unheld(object: &Object<'_>, place: usize) -> Breach {
     Breach {
         what: "was released by a client that did not hold it",
         sentence: format!(
-            "{} released it at {}, and had not acquired it",
+            "{} released the lock at {} without holding it",
             words.process(place),
             words.ended(place)
         ),
         because: Vec::new(),
         exhibits: vec![Exhibit::whole(place)],
-        heart: (place, "it did not hold it".to_owned()),
+        heart: (place, "not the lock's owner".to_owned()),
     }
 }
 
@@ -306,9 +307,10 @@ fn number_went_back(
     let places = [higher.1].into_iter().chain(left).chain([older.1]);
     let words = Words::about(object.history, &[higher.1, older.1]);
     Breach {
-        what: "gave a new owner an older number",
+        what: "gave a new owner an older fencing token",
         sentence: format!(
-            "{} acquired it with {} at {}, and later {} with {} at {}",
+            "{} acquired the lock with fencing token {} at {}, but {} acquired it later with \
+             token {}, at {}",
             words.process(higher.1),
             higher.0,
             words.ended(higher.1),
@@ -317,10 +319,11 @@ fn number_went_back(
             words.ended(older.1)
         ),
         because: vec![
-            "a store that refuses numbers below the highest one then refuses the new owner"
+            "a store that rejects tokens below the highest one it has seen would reject the new \
+             owner"
                 .to_owned(),
         ],
         exhibits: places.map(Exhibit::whole).collect(),
-        heart: (older.1, format!("{} was given before", higher.0)),
+        heart: (older.1, format!("token {} issued earlier", higher.0)),
     }
 }

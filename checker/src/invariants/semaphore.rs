@@ -20,7 +20,7 @@ pub(super) static RULE: Rule = Rule {
     functions: &["acquire", "release"],
     judge,
     observes: |act| act.is_ok() && act.f == "acquire",
-    kept: "had a permit for each client that acquired one",
+    kept: "never granted more permits than it has",
     unseen: "no permit was acquired",
     repeated: None,
 };
@@ -42,7 +42,8 @@ fn judge(object: &Object<'_>, choice: ModelChoice) -> Ruling {
     if permits.is_none() {
         let most = peaks(object).map(|peak| peak.held).max().unwrap_or(peak.held);
         return Err(format!(
-            "up to {most} permits were held at once, and the number of permits is unknown; set it, `--model semaphore-{most}`"
+            "up to {most} permits were held at once, but the semaphore's capacity is unknown; \
+             specify it, for example with `--model semaphore-{most}`"
         ));
     }
     Ok(Some(too_many(object, &peak, allowed)))
@@ -96,15 +97,16 @@ fn too_many(object: &Object<'_>, peak: &Peak, allowed: usize) -> Breach {
     let last = peak.acquired[peak.acquired.len() - 1];
     let permits = if allowed == 1 { "1 permit".to_owned() } else { format!("{allowed} permits") };
     Breach {
-        what: "gave out more permits than it has",
+        what: "granted more permits than it has",
         sentence: format!(
-            "{} acquired a permit at {}, when {} were held and no release of them had begun; there are {permits}",
+            "{} acquired a permit at {}, although the semaphore has only {permits}, with {} \
+             already held and no release in progress",
             words.process(last),
             words.ended(last),
             peak.held - 1,
         ),
         because: Vec::new(),
         exhibits: peak.acquired.iter().copied().map(Exhibit::whole).collect(),
-        heart: (last, format!("{} were held", peak.held - 1)),
+        heart: (last, format!("{} already held", peak.held - 1)),
     }
 }

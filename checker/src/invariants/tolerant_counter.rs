@@ -22,7 +22,7 @@ pub(super) static RULE: Rule = Rule {
             && act.seen_id() != ValueId::NULL
             && (act.f == "read" || act.seen() != act.argument())
     },
-    kept: "showed the sum of its additions at the last read",
+    kept: "equaled the sum of its additions at the last read",
     unseen: "the counter was never read",
     repeated: None,
 };
@@ -55,7 +55,8 @@ fn judge_read(
         Some(true) => Ok(None),
         Some(false) => Ok(Some(wrong(object, (read, which), sum, &certain, &open))),
         None => Err(format!(
-            "too many additions were open at the read on line {} to try their sums",
+            "the read on line {} cannot be checked: too many additions were in progress or had an \
+             unknown outcome to try every possible sum",
             read.seen_line()
         )),
     }
@@ -111,18 +112,26 @@ fn wrong(
     }
     let because = match open.len() {
         0 => Vec::new(),
-        1 => vec!["1 more addition may count or not, and does not explain it".to_owned()],
-        count => vec![format!("{count} more additions may count or not, and do not explain it")],
+        1 => vec![
+            "1 other addition may or may not have taken effect, but neither case explains the \
+             value read"
+                .to_owned(),
+        ],
+        count => vec![format!(
+            "{count} other additions may or may not have taken effect, but no combination of them \
+             explains the value read"
+        )],
     };
     Breach {
-        what: "showed a wrong sum at the end",
+        what: "has the wrong final value",
         sentence: format!(
-            "{}, {which}, shows {}, although {sum} had been added for certain before it began",
+            "{}, {which}, returned {}, although the additions acknowledged before it began add up \
+             to {sum}",
             words.reader(read.place),
             read.seen()
         ),
         because,
         exhibits,
-        heart: (read.place, format!("{sum} had been added")),
+        heart: (read.place, format!("additions total {sum}")),
     }
 }

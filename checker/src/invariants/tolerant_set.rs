@@ -22,14 +22,15 @@ pub(super) static RULE: Rule = Rule {
     functions: &["add", "broadcast", "read"],
     judge: |object, _| judge(object),
     observes: |act| act.f == "read" && act.is_ok() && act.seen_id() != ValueId::NULL,
-    kept: "held every acknowledged element at the last read, and no other",
+    kept: "contained every acknowledged element at the last read, and no unexpected element",
     unseen: "the set was never read",
     repeated: None,
 };
 
 pub(super) static FULL: Rule = Rule {
     judge: |object, _| judge_full(object),
-    kept: "held every element that was acknowledged or seen at the last read, and no other",
+    kept: "contained every acknowledged or previously read element at the last read, and no \
+         unexpected element",
     ..RULE
 };
 
@@ -47,7 +48,7 @@ fn judge_full(object: &Object<'_>) -> Ruling {
     reads.light_sort_by_key(|read| (read.ended_ns, read.seen_line()));
     let Some(last) = reads.last() else { return Ok(None) };
     let members = |read: &Act<'_>| read.seen().members().ok_or_else(|| read.doubt());
-    let mut finals = vec![(*last, "the last one")];
+    let mut finals = vec![(*last, "which is the last read")];
     let is_other = |(read, _): &(Act<'_>, &str)| read.place != last.place && (RULE.observes)(read);
     finals.extend(object.final_reads().into_iter().filter(is_other));
     let mut kept: Vec<FxHashSet<Value>> = Vec::new();
@@ -94,13 +95,13 @@ fn forgotten(
     Breach {
         what: "lost an element",
         sentence: format!(
-            "{}, {which}, lacks {name}, which {} had shown",
+            "{}, {which}, is missing {name}, although {} had returned that element",
             words.reader(last.place),
             words.reader(read.place)
         ),
         because: Vec::new(),
         exhibits: exhibits.collect(),
-        heart: (last.place, format!("{name} was there before")),
+        heart: (last.place, format!("{name} was read earlier")),
     }
 }
 
@@ -108,11 +109,11 @@ fn listed_twice(object: &Object<'_>, read: &Act<'_>, element: &Value) -> Breach 
     let words = Words::about(object.history, &[read.place]);
     let (name, json) = (shown(element), element.to_string());
     Breach {
-        what: "holds an element twice",
-        sentence: format!("{} lists {name} twice", words.reader(read.place)),
+        what: "contains the same element twice",
+        sentence: format!("{} returned {name} twice", words.reader(read.place)),
         because: Vec::new(),
         exhibits: vec![Exhibit::with_items(read.place, &[json.clone(), json])],
-        heart: (read.place, format!("{name} is there twice")),
+        heart: (read.place, format!("{name} appears twice")),
     }
 }
 
@@ -132,7 +133,7 @@ fn judge_read(object: &Object<'_>, (read, which): (Act<'_>, &str)) -> Ruling {
         // An empty set, or a client that does not say what it saw.
         let is_doubtful = adds().any(|add| is_acknowledged(&add));
         let reason =
-            || format!("the read on line {}, {which}, does not say what it saw", read.seen_line());
+            || format!("the read on line {}, {which}, has no recorded result", read.seen_line());
         return if is_doubtful { Err(reason()) } else { Ok(None) };
     }
     let members: FxHashSet<Value> =
@@ -156,12 +157,13 @@ fn missing(
 ) -> Breach {
     let words = Words::about(object.history, &[read.place, add.place]);
     let name = shown(&add.argument());
-    let others = (others > 0)
-        .then(|| format!("it lacks {} too", counted(others, "more acknowledged element")));
+    let others = (others > 0).then(|| {
+        format!("the same read is also missing {}", counted(others, "other acknowledged element"))
+    });
     Breach {
         what: "lost an element",
         sentence: format!(
-            "{}, {which}, lacks {name}, whose add by {} had returned at {}",
+            "{}, {which}, is missing {name}, although {} had finished adding that element at {}",
             words.reader(read.place),
             words.process(add.place),
             words.ended(add.place)
@@ -181,18 +183,20 @@ fn never_added(object: &Object<'_>, read: &Act<'_>, place: &str, element: &Value
     let words = Words::about(object.history, &places);
     let name = shown(element);
     let why = match (refused, later) {
-        (Some(add), _) => format!("although its add by {} had failed", words.process(add.place)),
+        (Some(add), _) => {
+            format!("although the add of that element by {} had failed", words.process(add.place))
+        }
         (None, Some(add)) => format!(
             "before {} began to add it at {}",
             words.process(add.place),
             words.began(add.place)
         ),
-        (None, None) => "which nobody added".to_owned(),
+        (None, None) => "which no client added".to_owned(),
     };
     let of_read = Exhibit::with_items(read.place, &[element.to_string()]);
     Breach {
-        what: "holds an element that was never added",
-        sentence: format!("{}{place} holds {name}, {why}", words.reader(read.place)),
+        what: "contains an element that was never added",
+        sentence: format!("{}{place} returned {name}, {why}", words.reader(read.place)),
         because: Vec::new(),
         exhibits: related.into_iter().map(Exhibit::whole).chain([of_read]).collect(),
         heart: (read.place, format!("{name} was never added")),

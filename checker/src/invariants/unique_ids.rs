@@ -15,18 +15,15 @@ pub(super) static RULE: Rule = Rule {
     functions: &["generate"],
     judge: |object, _| judge(object),
     observes: |act| act.is_ok(),
-    kept: "gave no id twice",
-    unseen: "no id was given",
+    kept: "returned no duplicate id",
+    unseen: "no id was generated",
     repeated: None,
 };
 
 fn judge(object: &Object<'_>) -> Ruling {
     let mut given: Vec<Act<'_>> = object.acts().filter(Act::is_ok).collect();
     if let Some(silent) = given.iter().find(|act| act.seen_id() == ValueId::NULL) {
-        return Err(format!(
-            "`generate` on line {} does not say which id it gave",
-            silent.seen_line()
-        ));
+        return Err(format!("`generate` on line {} has no recorded id", silent.seen_line()));
     }
     // The first id to be given again proves it first.
     given.light_sort_by_key(|act| (act.ended_ns, act.place));
@@ -36,9 +33,9 @@ fn judge(object: &Object<'_>) -> Ruling {
         let words = Words::about(object.history, &[first, second.place]);
         let id = shown(&second.seen());
         Breach {
-            what: "gave an id twice",
+            what: "returned the same id twice",
             sentence: format!(
-                "{} got {id} at {}, and {} got it too at {}",
+                "{} received the id {id} at {}, and {} received the same id at {}",
                 words.process(first),
                 words.ended(first),
                 words.process(second.place),
@@ -46,7 +43,7 @@ fn judge(object: &Object<'_>) -> Ruling {
             ),
             because: Vec::new(),
             exhibits: vec![Exhibit::whole(first), Exhibit::whole(second.place)],
-            heart: (second.place, format!("{id} was given already")),
+            heart: (second.place, format!("{id} already issued")),
         }
     }))
 }

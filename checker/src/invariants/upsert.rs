@@ -17,7 +17,7 @@ pub(super) static RULE: Rule = Rule {
     functions: &["upsert", "read"],
     judge: |object, _| judge(object),
     observes: |act| act.f == "read" && act.is_ok() && act.seen_id() != ValueId::NULL,
-    kept: "made no record twice",
+    kept: "created no duplicate record",
     unseen: "the records were never read",
     repeated: None,
 };
@@ -67,15 +67,16 @@ fn made_twice(
         Exhibit::with_items(read.place, &[first.0.to_string(), second.0.to_string()]),
     ];
     Breach {
-        what: "holds a record twice",
+        what: "contains a duplicate record",
         sentence: format!(
-            "{} shows {one}, which {} got, and {other}, which {} got for the same request",
+            "{} returned two records for the same upsert: {} had received the id {one}, and {} \
+             the id {other}",
             words.reader(read.place),
             words.process(places[0]),
             words.process(places[1])
         ),
         because: Vec::new(),
         exhibits,
-        heart: (read.place, "one record was asked for".to_owned()),
+        heart: (read.place, "expected one record".to_owned()),
     }
 }

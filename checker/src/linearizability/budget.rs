@@ -34,8 +34,12 @@ pub enum Ended {
 impl std::fmt::Display for Ended {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Ended::Configurations(count) => write!(f, "the budget of {count} configurations ended"),
-            Ended::Bytes(bytes) => write!(f, "the budget of {bytes} bytes ended"),
+            Ended::Configurations(count) => {
+                write!(f, "the search reached its limit of {count} configurations")
+            }
+            Ended::Bytes(bytes) => {
+                write!(f, "the search reached its memory limit of {bytes} bytes")
+            }
             Ended::Stopped => f.write_str("the check was stopped"),
         }
     }

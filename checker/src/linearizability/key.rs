@@ -138,10 +138,11 @@ fn reason(history: &History, register: &Register, unfinished: &Unfinished) -> St
     let digits = since.map_or(3, |since| digits_of(&[time_ns(since), time_ns(at)]));
     let shown =
         |item: usize| format!("{} (line {})", history.moment(time_ns(item), digits), line(item));
-    let since = since.map_or_else(|| "the beginning".to_owned(), shown);
+    let since = since.map_or_else(|| "the start of the history".to_owned(), shown);
     let until = shown(at);
     format!(
-        "{why} between {since} and {until}, with {open} operations at once and {unknown} of unknown outcome open; \
-         everything that returned before {until} is linearizable"
+        "{why} between {since} and {until}, where {open} operations were concurrent and {unknown} \
+         with an unknown outcome were pending; the operations that returned before {until} are \
+         linearizable"
     )
 }

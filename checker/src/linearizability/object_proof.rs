@@ -86,8 +86,8 @@ impl ObjectProof {
 }
 
 /// Why a valid key is unknown in a proof.
-const LOST: &str =
-    "it was found linearizable, but the check was stopped before its order was found";
+const LOST: &str = "the object is linearizable, but the check was stopped before a linearization order was \
+     recorded";
 
 fn of_register(
     facts: &Facts<'_>,

@@ -61,7 +61,8 @@ fn registers(history: &History, options: &Options<'_>) -> Vec<ObjectResult> {
     let doubt = |operation: &Operation| {
         let f = visible(history.function(operation), FUNCTION_CHARS_MAX);
         format!(
-            "`{f}` on line {} is not an operation of a register and names no key, so it may have changed any key",
+            "`{f}` on line {} is not an operation of a register and has no key, so it may have \
+             changed any key",
             operation.invoke_line()
         )
     };
@@ -239,8 +240,8 @@ fn of_search(history: &History, undecided: &general::Undecided) -> String {
     let digits = digits_of(&[since_ns, until_ns]);
     let until = history.moment(until_ns, digits);
     format!(
-        "{} between {} and {until} (line {line}), with up to {} operations at once and {} of unknown outcome; \
-         everything that returned before {until} is linearizable",
+        "{} between {} and {until} (line {line}), where up to {} operations were concurrent and \
+         {} had an unknown outcome; the operations that returned before {until} are linearizable",
         undecided.reason,
         history.moment(since_ns, digits),
         undecided.concurrency,

@@ -65,13 +65,15 @@ impl Proof {
                 verify::invalid(history, key, certificate)
             }
             (Verdict::Unknown, None, None) => Ok(()),
-            _ => Err(Rejection::of("the proof does not have what its verdict needs, or more")),
+            _ => Err(Rejection::of(
+                "the proof's fields do not match its verdict: evidence is missing or superfluous",
+            )),
         }
     }
 
     fn key_in(&self, history: &History) -> Result<Option<KeyId>, Rejection> {
         let Some(name) = &self.key else { return Ok(None) };
         let key = history.keys.find(name).and_then(KeyId::new);
-        key.map(Some).ok_or(Rejection::of("the history has no such key"))
+        key.map(Some).ok_or(Rejection::of("the proof's key does not occur in the history"))
     }
 }

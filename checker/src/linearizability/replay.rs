@@ -72,7 +72,8 @@ pub fn replay(
         _ => Err(Wrong {
             proof: None,
             why: format!(
-                "the model `{}` needs no order, so there is nothing to replay",
+                "the model `{}` checks invariants instead of an order of operations, so there is \
+                 no proof to replay",
                 choice.name()
             ),
         }),
@@ -110,9 +111,12 @@ impl<'a, M: Model> Replay<'a, M> {
             let wrong = |why: String| Wrong { proof: Some(number), why };
             match proof.verdict() {
                 Verdict::Valid => {
-                    let order = proof
-                        .order()
-                        .ok_or_else(|| wrong("it says valid, but has no order".into()))?;
+                    let order = proof.order().ok_or_else(|| {
+                        wrong(
+                            "the proof's verdict is valid, but it contains no order of operations"
+                                .into(),
+                        )
+                    })?;
                     self.order(number, order).map_err(wrong)?;
                 }
                 Verdict::Invalid => match self.refuted(proof).map_err(wrong)? {
@@ -151,23 +155,25 @@ impl<'a, M: Model> Replay<'a, M> {
             };
             let call = Call::of(self.history, operation);
             let Ok(Some(op)) = meaning(self.model, &call) else {
-                return no("says nothing, or the model does not know it");
+                return no(
+                    "neither changes nor observes the object, or is not supported by the model",
+                );
             };
             if std::mem::replace(&mut self.used[place], true) {
-                return no("stands in an order twice");
+                return no("is listed twice in the proof");
             }
             for touched in touched(self.model, &call) {
                 if *self.owners.entry(touched).or_insert(number) != number {
-                    return no("is about an object that has another order");
+                    return no("belongs to an object for which the proof has another order");
                 }
             }
             let (invoked_ns, returned_ns) = interval(self.history, operation);
             latest_ns = latest_ns.max(invoked_ns);
             if returned_ns < latest_ns {
-                return no("stands after one that began after its return");
+                return no("is placed after an operation that began after it had returned");
             }
             if !self.model.advance(&mut state, &op) {
-                return no("is not allowed where it stands");
+                return no("is not allowed by the model at its position in the order");
             }
         }
         Ok(())
@@ -181,9 +187,9 @@ impl<'a, M: Model> Replay<'a, M> {
             }
             ObjectProof::Other(proof) => proof.operations(),
         };
-        let places = places.ok_or("it says invalid, but has no evidence")?;
+        let places = places.ok_or("the proof's verdict is invalid, but it contains no evidence")?;
         let first = places.first().and_then(|&place| self.history.operations.get(place));
-        let key = first.ok_or("it names no operation of this history")?.key;
+        let key = first.ok_or("the proof refers to no operation of this history")?.key;
         // What nobody knows may explain anything in its object, and without a key in any.
         let stranger = |operation: &&Operation| {
             let call = Call::of(self.history, operation);
@@ -194,7 +200,7 @@ impl<'a, M: Model> Replay<'a, M> {
         };
         if let Some(stranger) = self.history.operations.iter().find(stranger) {
             return Err(format!(
-                "line {} has an operation that the model does not know",
+                "line {} has an operation that the model does not support",
                 stranger.invoke_line()
             ));
         }
@@ -204,11 +210,18 @@ impl<'a, M: Model> Replay<'a, M> {
                     .key
                     .as_deref()
                     .map(|name| self.history.keys.find(name).and_then(KeyId::new));
-                let key = named.map(|key| key.ok_or("the history has no such key")).transpose()?;
+                let key = named
+                    .map(|key| key.ok_or("the proof's key does not occur in the history"))
+                    .transpose()?;
                 if self.spans(key) {
-                    return Err("transactions span its key".into());
+                    return Err(
+                        "the proof covers a single key, but multi-key transactions also use that \
+                         key"
+                        .into(),
+                    );
                 }
-                let certificate = proof.certificate.as_ref().ok_or("it has no certificate")?;
+                let certificate =
+                    proof.certificate.as_ref().ok_or("the proof contains no certificate")?;
                 registers::invalid(self.history, key, certificate)
                     .map_err(|error| error.to_string())?;
                 Ok(None)
@@ -241,7 +254,9 @@ impl<'a, M: Model> Replay<'a, M> {
             if part.is_some()
                 && self.owners.get(&whole).is_some_and(|owner| *owner != self.owners[touched])
             {
-                let why = "an object and a part of it have different orders".to_owned();
+                let why =
+                    "the proof has separate orders for an object and for a part of that object"
+                        .to_owned();
                 return Err(Wrong { proof: None, why });
             }
         }
@@ -270,12 +285,16 @@ impl<'a, M: Model> Replay<'a, M> {
             let line = operation.invoke_line();
             if touched(self.model, &call).iter().any(has_order) {
                 let why = format!(
-                    "operation {place}, on line {line}, happened and is missing in the order of its object"
+                    "operation {place}, on line {line}, took effect but is missing from the \
+                     proof's order for its object"
                 );
                 return Err(Wrong { proof: None, why });
             }
-            uncovered =
-                uncovered.or_else(|| Some(format!("the operation on line {line} is in no order")));
+            uncovered = uncovered.or_else(|| {
+                Some(format!(
+                    "the operation on line {line} does not appear in any order in the proof"
+                ))
+            });
         }
         Ok(uncovered)
     }

@@ -59,33 +59,51 @@ pub fn invalid(
         Certificate::Window(ref window) => check.window(window),
         Certificate::PhantomRead { read } => {
             let (_, End::Unwritten(value)) = check.back(read)? else {
-                return Err(Rejection("the value read was written"));
+                return Err(Rejection(
+                    "the certificate claims that the value read was never written, but it was \
+                     written",
+                ));
             };
-            require(!check.refused.contains_key(&value), "the value read was to be written")
+            require(
+                !check.refused.contains_key(&value),
+                "the certificate claims that no client tried to write the value read, but a \
+                 failed write has that value",
+            )
         }
         Certificate::RefusedWriteRead { read, write } => {
             let (_, End::Unwritten(value)) = check.back(read)? else {
-                return Err(Rejection("a write of the value read did not fail"));
+                return Err(Rejection(
+                    "the certificate claims that every write of the value read failed, but one \
+                     did not fail",
+                ));
             };
             let refused = check.refused.get(&value).is_some_and(|places| places.contains(&write));
-            require(refused, "the write is none of the value read")
+            require(refused, "the certificate's write is not a failed write of the value read")
         }
         Certificate::ReadFromTheFuture { read, write } => {
-            require(check.found(read)? == check.left(write)?, "the read saw another value")?;
+            require(
+                check.found(read)? == check.left(write)?,
+                "the certificate's read did not return the value of the certificate's write",
+            )?;
             require(
                 check.only_writer(check.left(write)?)? == write,
-                "the value has another writer",
+                "the value read was also written by another operation",
             )?;
-            require(check.before(read, write), "the read returned after its write began")
+            require(
+                check.before(read, write),
+                "the certificate's read did not return before the write began",
+            )
         }
         Certificate::AgainstChain { first, then } => {
             require(
                 check.leads(first, then)?,
-                "no chain leads from the first operation to the second",
+                "no chain of compare-and-sets leads from the certificate's first operation to its \
+                 second",
             )?;
             require(
                 check.before(then, first),
-                "the second operation returned after the first began",
+                "the certificate's second operation did not return before its first operation \
+                 began",
             )
         }
         Certificate::ReplacedTwice { one, other } => {
@@ -96,48 +114,65 @@ pub fn invalid(
                 replaced.entry(found).or_default().insert(step.write);
             }
             let twice = replaced.iter().find(|(_, by)| by.len() > 1);
-            let (&value, _) =
-                twice.ok_or(Rejection("no value was replaced by two compare-and-sets"))?;
+            let (&value, _) = twice
+                .ok_or(Rejection("no value was replaced by two different compare-and-sets"))?;
             // Nobody may have written it, or once; twice would explain both.
             require(
                 check.writers.get(&value).is_none_or(|writers| writers.len() == 1),
-                "the value has more than one writer",
+                "the replaced value was written more than once",
             )
         }
         Certificate::Circle { operation } => {
             let (_, end) = check.back(operation)?;
-            require(end == End::Circle, "a write begins the chain")
+            require(
+                end == End::Circle,
+                "the certificate's chain of compare-and-sets starts with a write, so it is not \
+                 circular",
+            )
         }
         Certificate::FailedAlthoughEqual { cas, returned_first, began_last, shown_by } => {
             let Meaning::SawOther(expected) = check.meaning(cas)? else {
                 return Err(Rejection(
-                    "the certificate names a failed compare-and-set that is none",
+                    "the certificate refers to an operation as a failed compare-and-set, but it \
+                     is not one",
                 ));
             };
             let writer = check.only_writer(expected)?;
             let there = returned_first == writer
                 || check.meaning(returned_first)? == Meaning::Saw(expected);
-            require(there, "the first operation neither left nor found the expected value")?;
+            require(
+                there,
+                "the certificate's first operation neither wrote nor observed the expected value",
+            )?;
             require(
                 check.found(began_last)? == expected,
-                "the last operation did not find the expected value",
+                "the certificate's last operation did not observe the expected value",
             )?;
             require(
                 check.happened(began_last, shown_by)?,
-                "nothing shows that the last operation happened",
+                "the certificate does not show that its last operation took effect",
             )?;
-            require(check.before(returned_first, cas), "the first operation returned too late")?;
-            require(check.before(cas, began_last), "the last operation began too early")
+            require(
+                check.before(returned_first, cas),
+                "the certificate's first operation did not return before the compare-and-set began",
+            )?;
+            require(
+                check.before(cas, began_last),
+                "the certificate's last operation began before the compare-and-set returned",
+            )
         }
         Certificate::Overlap { one, other } => {
-            require(check.side(&one)? != check.side(&other)?, "both sides are the same value")?;
+            require(
+                check.side(&one)? != check.side(&other)?,
+                "the two sides of the certificate refer to the same value",
+            )?;
             require(
                 check.before(one.returned_first, other.began_last),
-                "nothing orders the first value before the second",
+                "the certificate does not show that its first value precedes its second",
             )?;
             require(
                 check.before(other.returned_first, one.began_last),
-                "nothing orders the second value before the first",
+                "the certificate does not show that its second value precedes its first",
             )
         }
     }
@@ -187,7 +222,7 @@ impl<'a> Check<'a> {
             let meaning = Meaning::of(history, operation);
             require(
                 meaning != Meaning::Foreign,
-                "the key has an operation that no register knows",
+                "the key has an operation that a register does not support",
             )?;
             if let Some(value) = meaning.written() {
                 writers.entry(value).or_default().push(Place::of(place));
@@ -210,8 +245,11 @@ impl<'a> Check<'a> {
             .history
             .operations
             .get(place)
-            .ok_or(Rejection("the certificate names an operation that does not exist"))?;
-        require(operation.key == self.key, "the certificate names an operation on another key")?;
+            .ok_or(Rejection("the certificate refers to an operation that does not exist"))?;
+        require(
+            operation.key == self.key,
+            "the certificate refers to an operation on another key",
+        )?;
         Ok(Some(operation))
     }
 
@@ -222,20 +260,24 @@ impl<'a> Check<'a> {
 
     /// The value it found.
     fn found(&self, place: Place) -> Result<ValueId, Rejection> {
-        self.meaning(place)?.found().ok_or(Rejection("the certificate names a read that is none"))
+        self.meaning(place)?.found().ok_or(Rejection(
+            "the certificate refers to an operation as a read, but it observed no value",
+        ))
     }
 
     /// The value it left.
     fn left(&self, place: Place) -> Result<ValueId, Rejection> {
-        self.meaning(place)?
-            .written()
-            .ok_or(Rejection("the certificate names a write that is none"))
+        self.meaning(place)?.written().ok_or(Rejection(
+            "the certificate refers to an operation as a write, but it wrote no value",
+        ))
     }
 
     fn only_writer(&self, value: ValueId) -> Result<Place, Rejection> {
         match self.writers.get(&value).map(Vec::as_slice) {
             Some(&[writer]) => Ok(writer),
-            _ => Err(Rejection("a value that is read has more than one writer, or none")),
+            _ => Err(Rejection(
+                "the certificate relies on a value that was not written exactly once",
+            )),
         }
     }
 
@@ -258,7 +300,7 @@ impl<'a> Check<'a> {
             }
             _ => {
                 return Err(Rejection(
-                    "the certificate names an operation of which nobody knows whether it happened",
+                    "the certificate relies on an operation that may not have taken effect",
                 ));
             }
         };
@@ -308,12 +350,16 @@ impl<'a> Check<'a> {
                 if self.happened(place, place).unwrap_or(false) { place } else { side.shown_by };
             require(
                 self.happened(place, from)?,
-                "nothing shows that an operation of one side happened",
+                "the certificate does not show that an operation on one of its sides took effect",
             )?;
             let (steps, end) = self.back(from)?;
             let begins =
                 end == End::Write && steps.last().is_some_and(|step| step.write == side.write);
-            require(begins, "an operation of one side saw another value")?;
+            require(
+                begins,
+                "an operation on one side of the certificate observed a value that does not \
+                 belong to that side",
+            )?;
         }
         Ok((side.write, value))
     }

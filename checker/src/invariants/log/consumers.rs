@@ -181,11 +181,20 @@ impl<'a> Consumer<'a> {
         let (expected, previous_poll) = match position.last {
             Some((last, previous_poll)) if offset <= last => {
                 let operations = self.proof(None, previous_poll, poll);
-                let label = format!("after {last}");
-                return Err(breach(calls.history, "went back", &operations, label, |words| {
-                    let (consumer, key) = (words.process(poll), calls.key(key));
-                    format!("{consumer} read offset {offset} of {key} after offset {last}")
-                }));
+                let label = format!("after offset {last}");
+                return Err(breach(
+                    calls.history,
+                    "moved a consumer back to an earlier offset",
+                    &operations,
+                    label,
+                    |words| {
+                        let (consumer, key) = (words.process(poll), calls.key(key));
+                        format!(
+                            "{consumer} polled offset {offset} of {key} after it had already polled \
+                         offset {last}"
+                        )
+                    },
+                ));
             }
             Some((last, previous_poll)) => (last + 1, previous_poll),
             None if self.is_from_beginning && self.keys.contains(&key) => (0, self.assign.place),
@@ -203,13 +212,15 @@ impl<'a> Consumer<'a> {
             return Ok(());
         };
         let (what, from) = match position.last {
-            Some((last, _)) => ("passed over a message", format!("right after offset {last}")),
-            None => ("lost a message", "first after a seek to the beginning".to_owned()),
+            Some((last, _)) => ("skipped a message", format!("directly after offset {last}")),
+            None => {
+                ("lost a message", "as the first message after seeking to the beginning".to_owned())
+            }
         };
         let operations = self.proof(Some(slot.source), previous_poll, poll);
-        Err(breach(calls.history, what, &operations, format!("without {skipped}"), |words| {
+        Err(breach(calls.history, what, &operations, format!("skips offset {skipped}"), |words| {
             format!(
-                "{} read offset {offset} of {} {from}, and missed {} at offset {skipped}",
+                "{} polled offset {offset} of {} {from}, skipping message {} at offset {skipped}",
                 words.process(poll),
                 calls.key(key),
                 calls.value(slot.message)

@@ -43,7 +43,7 @@ pub(super) fn check(calls: &Calls<'_>, messages: &Messages<'_>) -> Checked<()> {
     Err(breach(calls.history, what, &operations, label, |words| {
         let edge = |(index, (_, message)): (usize, &(usize, Message))| {
             format!(
-                "{} polled {} in {}, which {} sent",
+                "{} polled message {} from {}, which {} sent",
                 words.process(operations[index]),
                 calls.value(*message),
                 calls.key(message.key),
@@ -53,7 +53,8 @@ pub(super) fn check(calls: &Calls<'_>, messages: &Messages<'_>) -> Checked<()> {
         let edges: Vec<String> = cycle.iter().enumerate().take(EDGES_SHOWN_MAX).map(edge).collect();
         let more = if cycle.len() > EDGES_SHOWN_MAX { "; and so on" } else { "" };
         format!(
-            "none of these {} transactions can have committed first: {}{more}",
+            "each of these {} transactions read a message from another of them, so none can have \
+             committed first: {}{more}",
             cycle.len(),
             edges.join("; ")
         )

@@ -59,21 +59,22 @@ pub(super) fn check(calls: &Calls<'_>, messages: &Messages<'_>, coverage: &Cover
         })
     });
     if let Some(mut lost) = lost {
-        lost.because.push(format!("in all, nobody polled {total}"));
+        lost.because.push(format!("in total, no consumer polled {total}"));
         return Ok(Some(*lost));
     }
     for Unpolled { send, message, .. } in &unpolled {
         let is_later = |read: &&FullRead<'_>| read.assign.began_ns > send.ended_ns;
         let (read, why) = if let Some(read) = coverage.started.get(&message.key).filter(is_final) {
-            (read, "poll until a poll returns nothing")
+            (read, "keep polling until a poll returns no messages")
         } else if let Some(read) = coverage.finished.get(&message.key).filter(is_later) {
             (read, "read from the beginning again after the last send")
         } else {
             continue;
         };
         return Err(format!(
-            "nobody polled {total}, and the read from the beginning on line {} did not reach {} in \
-             {}; to tell lost from late, {why}",
+            "no consumer polled {total}, and the consumer that started from the beginning on line \
+             {} did not reach message {} in {}; to distinguish lost messages from delayed ones, \
+             {why}",
             read.assign.invoked_line(),
             calls.value(*message),
             calls.key(message.key)
@@ -90,10 +91,11 @@ fn missing_at_the_end(
     let (value, key) = (calls.value(*message), calls.key(message.key));
     let offset = offset.map(|offset| format!(" at offset {offset}")).unwrap_or_default();
     let operations = [send.place, assign.place, last_poll.place];
-    breach(calls.history, "lost a message", &operations, format!("without {value}"), |words| {
+    breach(calls.history, "lost a message", &operations, format!("{value} is missing"), |words| {
         format!(
-            "{} sent {value} to {key}{offset}; after the last send, {} read from the beginning \
-             until a poll returned nothing, and never got it",
+            "{} sent message {value} to {key}{offset}, but the message is missing: after the last \
+             send, {} polled from the beginning until a poll returned nothing, and never received \
+             it",
             words.process(send.place),
             words.process(assign.place)
         )
@@ -126,11 +128,11 @@ fn between_polled(
         };
         let operations: Vec<usize> =
             [before, after].into_iter().filter_map(poll_of).chain([lost.source]).collect();
-        let label = "never read".to_owned();
+        let label = "never polled".to_owned();
         return Some(breach(calls.history, "lost a message", &operations, label, |words| {
             format!(
-                "{} sent {} to {} at offset {offset}; offsets {before} and {after} were read, but \
-                 never this one",
+                "{} sent message {} to {} at offset {offset}, but no consumer received it, \
+                 although offsets {before} and {after} were both polled",
                 words.process(lost.source),
                 calls.value(lost.message),
                 calls.key(key)

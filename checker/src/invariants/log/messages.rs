@@ -112,13 +112,17 @@ impl<'a> Messages<'a> {
     ) -> Checked<()> {
         let facts = self.facts.get(&message);
         if facts.is_none_or(|facts| facts.sends == 0) {
-            let why = if facts.is_some() { "whose send had failed" } else { "which nobody sent" };
+            let why = if facts.is_some() {
+                "although the send of that message had failed (G1a)"
+            } else {
+                "but no producer sent that message"
+            };
             let sender = facts.map(|facts| facts.sender.place);
             let operations: Vec<usize> = sender.into_iter().chain([poll.place]).collect();
-            let what = "showed a message that was never sent";
+            let what = "delivered a message that was never sent successfully";
             return Err(breach(calls.history, what, &operations, "never sent".into(), |words| {
                 let (value, key) = (calls.value(message), calls.key(message.key));
-                format!("{} read {value} in {key}, {why}", words.process(poll.place))
+                format!("{} polled message {value} from {key}, {why}", words.process(poll.place))
             }));
         }
         self.record_offset(calls, poll, message, offset)?;
@@ -140,11 +144,13 @@ impl<'a> Messages<'a> {
             Entry::Occupied(slot) if slot.get().message == message => return Ok(()),
             Entry::Occupied(slot) => {
                 let (other, source) = (calls.value(slot.get().message), slot.get().source);
-                let (what, label) =
-                    ("has two messages at one offset", format!("{other} was there"));
+                let (what, label) = (
+                    "has two different messages at the same offset",
+                    format!("offset holds {other}"),
+                );
                 return Err(breach(calls.history, what, &[source, act.place], label, |words| {
                     format!(
-                        "{} and {} were told that offset {offset} of {} holds {other} and {}",
+                        "{} and {} saw different messages at offset {offset} of {}: {other} and {}",
                         words.process(source),
                         words.process(act.place),
                         key(),
@@ -167,10 +173,11 @@ impl<'a> Messages<'a> {
         let other = facts.first_offset;
         let copies = self.slots.values().filter(|slot| slot.message == message);
         let operations: Vec<usize> = copies.map(|slot| slot.source).chain([act.place]).collect();
-        let label = format!("{} was at {other}", value());
-        Err(breach(calls.history, "has one message twice", &operations, label, |words| {
+        let label = format!("{} also at offset {other}", value());
+        Err(breach(calls.history, "has a duplicate message", &operations, label, |words| {
             format!(
-                "{} saw {} at offset {offset} of {}, and it is at offset {other}, too",
+                "{} saw message {} at offset {offset} of {}, but the same message is also at \
+                 offset {other}",
                 words.process(act.place),
                 value(),
                 key()
@@ -189,10 +196,12 @@ pub(super) fn check_producers(calls: &Calls<'_>) -> Checked<()> {
             let (producer, send) = ((call.act.process(), message.key), call.act.place);
             let previous = latest.insert(producer, (offset, message, send));
             if let Some((higher, earlier, first)) = previous.filter(|it| it.0 > offset) {
-                let (what, label) = ("reordered a producer's messages", format!("after {higher}"));
+                let (what, label) =
+                    ("reordered a producer's messages", format!("after offset {higher}"));
                 return Err(breach(calls.history, what, &[first, send], label, |words| {
                     format!(
-                        "{} sent {} to {} and got offset {higher}, then sent {} and got offset {offset}",
+                        "{} sent message {} to {} and got offset {higher}, then sent message {} \
+                         and got the lower offset {offset}",
                         words.process(send),
                         calls.value(earlier),
                         calls.key(message.key),

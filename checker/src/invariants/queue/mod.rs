@@ -36,8 +36,8 @@ pub(super) static UNORDERED: Rule = Rule {
     functions: FUNCTIONS,
     judge: |object, _| judge(object, Kind::Unordered),
     observes,
-    kept: "gave out nothing more often than it went in, and no drain missed an element",
-    unseen: "nothing was taken out of the queue",
+    kept: "returned no element more often than it was enqueued, and no drain missed an element",
+    unseen: "no element was dequeued",
     repeated: None,
 };
 
@@ -45,8 +45,8 @@ pub(super) static TOTAL: Rule = Rule {
     functions: FUNCTIONS,
     judge: |object, _| judge(object, Kind::Total),
     observes,
-    kept: "lost no element, and gave out none that never went in",
-    unseen: "nothing was taken out of the queue",
+    kept: "lost no element, and returned only elements that had been enqueued",
+    unseen: "no element was dequeued",
     repeated: Some(repeated),
 };
 
@@ -54,8 +54,8 @@ pub(super) static ORDERED: Rule = Rule {
     functions: FUNCTIONS,
     judge: |object, _| judge(object, Kind::Ordered),
     observes,
-    kept: "gave out its elements once and in their order, and no drain missed one",
-    unseen: "nothing was taken out of the queue",
+    kept: "returned each element once and in FIFO order, and no drain missed an element",
+    unseen: "no element was dequeued",
     repeated: None,
 };
 
@@ -93,7 +93,8 @@ fn judge(object: &Object<'_>, kind: Kind) -> Ruling {
     }
     if let Some(line) = flow.silent_line {
         return Err(format!(
-            "`drain` on line {line} does not say what it took, and {} elements never came out elsewhere",
+            "`drain` on line {line} does not list the elements that it removed, and {} elements \
+             were not returned by any other operation",
             missing.len()
         ));
     }

@@ -27,15 +27,18 @@ pub(super) fn too_often(object: &Object<'_>, flow: &Flow, ins: &[Move], outs: &[
     places.dedup();
     let words = Words::about(object.history, &places);
     let took =
-        format!("{} took {name} out at {}", words.process(last.place), words.ended(last.place));
+        format!("{} dequeued {name} at {}", words.process(last.place), words.ended(last.place));
     let (what, why, heart) = match (ins.len(), refused, later) {
         (0, Some(refused), _) => (
-            "gave out an element that it had refused",
-            format!(", although its enqueue by {} had failed", words.process(refused)),
+            "returned an element whose enqueue had failed",
+            format!(
+                ", although the enqueue of that element by {} had failed",
+                words.process(refused)
+            ),
             format!("enqueue {name} had failed"),
         ),
         (0, None, Some(later)) => (
-            "gave out an element before it went in",
+            "returned an element before it was enqueued",
             format!(
                 ", before {} began to enqueue it at {}",
                 words.process(later),
@@ -44,18 +47,18 @@ pub(super) fn too_often(object: &Object<'_>, flow: &Flow, ins: &[Move], outs: &[
             "enqueued only later".to_owned(),
         ),
         (0, None, None) => (
-            "gave out an element that never went in",
-            ", and nobody had enqueued it".to_owned(),
-            format!("nobody enqueued {name}"),
+            "returned an element that was never enqueued",
+            ", but no client had enqueued it".to_owned(),
+            format!("{name} was never enqueued"),
         ),
         (begun, ..) => (
-            "gave out an element too often",
+            "returned an element more often than it was enqueued",
             format!(
-                ": it had come out {} times by then, and only {} of it had begun",
+                "; by then that element had been dequeued {} times, but only {} of it had begun",
                 outs.len(),
                 counted(begun, "enqueue")
             ),
-            format!("{name} came out already"),
+            format!("{name} already dequeued"),
         ),
     };
     let of_place = |place: usize| {
@@ -89,14 +92,15 @@ pub(super) fn overtaken(object: &Object<'_>, flow: &Flow, element: Way, faster: 
         exhibit(object, places[3], &shown_of(element)),
     ];
     Breach {
-        what: "gave out a newer element before an older one",
+        what: "returned elements out of FIFO order",
         sentence: format!(
-            "{old} had gone in by {in_first}, {new} began to at {in_second}; but {new} was out by \
-             {out_first}, and {old} began to come out at {out_second}"
+            "the enqueue of {old} finished at {in_first}, before the enqueue of {new} began at \
+             {in_second}, but {new} was dequeued first: its dequeue finished at {out_first}, and \
+             the dequeue of {old} only began at {out_second}"
         ),
         because: Vec::new(),
         exhibits,
-        heart: (places[2], format!("{old} was older")),
+        heart: (places[2], format!("{old} was enqueued first")),
     }
 }
 
@@ -123,20 +127,30 @@ pub(super) fn lost(object: &Object<'_>, flow: &Flow, missing: &[Move]) -> Breach
     let others = missing.len() - 1;
     let mut because = Vec::new();
     let sentence = if flow.hidden > 0 {
-        because.push(format!("dequeues of unknown outcome can hold only {} of them", flow.hidden));
-        format!("{} that went in{before} never came out", counted(missing.len(), "element"))
+        because.push(format!(
+            "dequeues with an unknown outcome can account for at most {} of the missing elements",
+            flow.hidden
+        ));
+        format!(
+            "{} had been enqueued{before}, but never left the queue",
+            counted(missing.len(), "element")
+        )
     } else {
         because.extend(
             (others > 0)
-                .then(|| format!("{} never came out either", counted(others, "more element"))),
+                .then(|| format!("the queue also lost {}", counted(others, "other element"))),
         );
         let before = drain.map(|_| format!(",{before}")).unwrap_or_default();
         let (by, ended) = (words.process(first.place), words.ended(first.place));
-        format!("{by} had enqueued {name} by {ended}{before}, and it never came out")
+        format!(
+            "{by} finished enqueuing {name} at {ended}{before}, but that element was never \
+             dequeued"
+        )
     };
     if drain.is_none() {
         because.push(
-            "the history has no `drain`: by this model it ends with an empty queue".to_owned(),
+            "the history has no `drain`, so this model assumes that the queue is empty at the end"
+                .to_owned(),
         );
     }
     Breach {

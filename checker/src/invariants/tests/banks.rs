@@ -15,9 +15,9 @@ fn transfers_leave_the_total_as_it_is() {
         + &read(9, r#"{"map":[[0,55],[1,45]]}"#);
     check(Bank, &valid, Verdict::Valid);
     insta::assert_snapshot!(said(Bank, &(valid + &read(12, r#"{"map":[[0,55],[1,40]]}"#))), @"
-    invalid: the bank changed its total
-      the read by process 0 (0.000 s to 0.001 s) adds up to 100, and the read by process 3 (0.012 s to 0.013 s) to 95
-      transfers move money and leave the total as it is
+    invalid: the bank did not keep a constant total
+      the balances in the read by process 0 (0.000 s to 0.001 s) add up to 100, but those in the read by process 3 (0.012 s to 0.013 s) add up to 95
+      transfers only move money between accounts, so the total must never change
     ");
 }
 
@@ -25,9 +25,9 @@ fn transfers_leave_the_total_as_it_is() {
 fn a_balance_may_be_below_0_where_that_is_allowed() {
     let read = r#"read null 0 1 {"a":-5,"b":105}"#;
     insta::assert_snapshot!(said(Bank, read), @"
-    invalid: the bank has a balance below 0
-      the read by process 0 (0.000 s to 0.001 s) shows -5 for account a
-      the model `overdraft-bank` allows balances below 0
+    invalid: the bank has a negative balance
+      the read by process 0 (0.000 s to 0.001 s) returned a balance of -5 for account a
+      if negative balances are allowed, use the model `overdraft-bank`
     ");
     check(OverdraftBank, read, Verdict::Valid);
     check(
@@ -40,14 +40,14 @@ fn a_balance_may_be_below_0_where_that_is_allowed() {
 #[test]
 fn an_account_has_a_balance() {
     insta::assert_snapshot!(said(Bank, r#"read null 0 1 {"a":null,"b":100}"#), @"
-    invalid: the bank lacks a balance
-      the read by process 0 (0.000 s to 0.001 s) shows no balance for account a
+    invalid: the bank is missing an account balance
+      the read by process 0 (0.000 s to 0.001 s) returned no balance for account a
     ");
 }
 
 #[test]
 fn different_accounts_with_one_total_prove_nothing() {
-    insta::assert_snapshot!(said(Bank, "read null 0 1 {\"a\":100}\nread null 2 3 {\"a\":90,\"b\":10}"), @"unknown: the bank could not be judged: the reads on lines 2 and 4 list different accounts with the same total, and one may have been opened or closed");
+    insta::assert_snapshot!(said(Bank, "read null 0 1 {\"a\":100}\nread null 2 3 {\"a\":90,\"b\":10}"), @"unknown: the bank could not be checked: the reads on lines 2 and 4 returned the same total but different sets of accounts; an account may have been opened or closed between them");
     // Nor does a read that says nothing, or one that failed.
     check(
         Bank,

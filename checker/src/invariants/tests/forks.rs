@@ -24,9 +24,9 @@ fn two_reads_that_each_lack_a_write_are_a_fork() {
     let one = "txn [[\"r\",1,null],[\"r\",2,null]] 2 3 [[\"r\",1,1],[\"r\",2,null]]\n";
     let other = "txn [[\"r\",2,null],[\"r\",1,null]] 4 5 [[\"r\",2,1],[\"r\",1,null]]\n";
     insta::assert_snapshot!(said(LongFork, &format!("{WRITES}{one}{other}")), @"
-    invalid: the store showed two writes in different orders
-      the read by process 2 (0.002 s to 0.003 s) saw key 1 written and 2 not yet, and the read by process 3 (0.004 s to 0.005 s) saw 2 written and 1 not yet
-      each key was written once, so one of the two writes came first
+    invalid: the store showed two writes in opposite orders to two reads
+      the read by process 2 (0.002 s to 0.003 s) saw the write to key 1 but not the write to key 2, while the read by process 3 (0.004 s to 0.005 s) saw the write to 2 but not the write to 1
+      this is a long fork: each key was written only once, so all reads must agree on which write came first
     ");
     check(LongFork, &format!("{WRITES}{one}{one}"), Verdict::Valid);
     // Of another group, of unknown outcome, or failed.
@@ -53,10 +53,10 @@ fn a_second_write_of_a_key_says_nothing() {
     let fork =
         "read null 2 3 [[\"r\",1,1],[\"r\",2,null]]\nread null 2 3 [[\"r\",1,null],[\"r\",2,1]]\n";
     check(LongFork, &format!("{WRITES}{fork}"), Verdict::Invalid);
-    insta::assert_snapshot!(said(LongFork, &format!("{WRITES}{fork}txn [[\"w\",2,1]] 0 - -")), @"unknown: the store could not be judged: lines 3 and 9 both write key 2, and this model needs one write for each key");
+    insta::assert_snapshot!(said(LongFork, &format!("{WRITES}{fork}txn [[\"w\",2,1]] 0 - -")), @"unknown: the store could not be checked: lines 3 and 9 both write key 2, but this model requires that each key is written only once");
     // A failed write did not happen.
     check(LongFork, &format!("{WRITES}{fork}txn [[\"w\",2,1]] 0 1 fail"), Verdict::Invalid);
-    insta::assert_snapshot!(said(LongFork, &format!("{WRITES}{}", fork.replace("2,1]", "2,5]"))), @"unknown: the store could not be judged: the read on line 8 saw 5 at key 2, which nobody wrote");
+    insta::assert_snapshot!(said(LongFork, &format!("{WRITES}{}", fork.replace("2,1]", "2,5]"))), @"unknown: the store could not be checked: the read on line 8 returned 5 for key 2, but no operation wrote that value");
     for strange in [
         "write 5 0 1 5",
         "txn [] 0 1 []",

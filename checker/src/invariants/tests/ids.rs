@@ -13,8 +13,8 @@ use crate::verdict::Verdict;
 fn an_id_is_given_once() {
     let twice = "generate null 0 1 7\ngenerate null 2 3 8\ngenerate null 5 6 7";
     insta::assert_snapshot!(said(UniqueIds, twice), @"
-    invalid: the id generator gave an id twice
-      process 0 got 7 at 0.001 s, and process 2 got it too at 0.006 s
+    invalid: the id generator returned the same id twice
+      process 0 received the id 7 at 0.001 s, and process 2 received the same id at 0.006 s
     ");
     check(UniqueIds, "generate null 0 1 7\ngenerate null 2 3 8", Verdict::Valid);
 }

@@ -72,7 +72,7 @@ fn two_clients_never_hold_a_lock_at_once() {
     assert_eq!(finding.message, "the lock was held by two clients at once");
     assert_eq!(
         finding.evidence[0],
-        "process 1 had acquired it by 0.001 s and kept it until 0.005 s, and process 2 had acquired it by 0.004 s"
+        "process 1 held the lock from 0.001 s until 0.005 s, but process 2 also acquired it in that interval, at 0.004 s"
     );
 }
 

@@ -52,16 +52,19 @@ fn a_log_in_order_is_valid() {
 #[test]
 fn each_kind_of_fault_is_found() {
     for (seen, expected) in [
-        (&[r#"[["poll",{"0":[[0,10],[1,99]]}]]"#][..], "process 1 read 99 in 0, which nobody sent"),
-        (&[r#"[["poll",{"0":[[0,11]]}]]"#], "offset 0 of 0 holds 10 and 11"),
-        (&[r#"[["poll",{"0":[[0,10],[3,10]]}]]"#], "it is at offset 0, too"),
+        (
+            &[r#"[["poll",{"0":[[0,10],[1,99]]}]]"#][..],
+            "process 1 polled message 99 from 0, but no producer sent that message",
+        ),
+        (&[r#"[["poll",{"0":[[0,11]]}]]"#], "at offset 0 of 0: 10 and 11"),
+        (&[r#"[["poll",{"0":[[0,10],[3,10]]}]]"#], "is also at offset 0"),
         (
             &[r#"[["poll",{"0":[[0,10],[1,11]]}]]"#, r#"[["poll",{"0":[[0,10]]}]]"#],
-            "after offset 1",
+            "after it had already polled offset 1",
         ),
         (
             &[r#"[["poll",{"0":[[0,10]]}]]"#, r#"[["poll",{"0":[[2,12]]}]]"#],
-            "missed 11 at offset 1",
+            "skipping message 11 at offset 1",
         ),
     ] {
         let (verdict, sentence) = judged(&[&SENT[..], &polls(1, seen)].concat());
@@ -72,7 +75,7 @@ fn each_kind_of_fault_is_found() {
     let (verdict, sentence) =
         judged(&[&failed[..], &polls(1, &[r#"[["poll",{"0":[[0,10]]}]]"#])].concat());
     assert_eq!(verdict, Verdict::Invalid);
-    assert!(sentence.contains("whose send had failed"), "{sentence}");
+    assert!(sentence.contains("the send of that message had failed (G1a)"), "{sentence}");
 }
 
 /// The verdict's sentence for lines of EDN: process, function, value, outcome, result, more fields.
@@ -102,8 +105,8 @@ fn unpolled_messages_are_counted_until_a_final_read_misses_them() {
         poll("[[:poll {4 [[0 31]]}]]"),
         poll("[[:poll {}]]"),
     ];
-    insta::assert_snapshot!(sentence(&all[..5]), @"valid: the log showed each polled message once, in the order of its offsets; 1 acknowledged message was never polled");
-    insta::assert_snapshot!(sentence(&all[..7]), @"unknown: the log could not be judged: nobody polled 1 acknowledged message, and the read from the beginning on line 11 did not reach 32 in 4; to tell lost from late, poll until a poll returns nothing");
+    insta::assert_snapshot!(sentence(&all[..5]), @"valid: the log delivered each polled message once, in offset order; 1 acknowledged message was never polled");
+    insta::assert_snapshot!(sentence(&all[..7]), @"unknown: the log could not be checked: no consumer polled 1 acknowledged message, and the consumer that started from the beginning on line 11 did not reach message 32 in 4; to distinguish lost messages from delayed ones, keep polling until a poll returns no messages");
     assert_eq!(sentence(&all), "invalid: the log lost a message");
 }
 
@@ -121,12 +124,12 @@ fn an_aborted_poll_excuses_only_the_messages_that_it_showed() {
         ])
     };
     for f in ["txn", "poll"] {
-        assert!(with_aborted(f, "[[:poll {4 [[1 31]]}]]").ends_with("the order of its offsets"));
-        assert_eq!(with_aborted(f, "[[:poll {}]]"), "invalid: the log passed over a message");
+        assert!(with_aborted(f, "[[:poll {4 [[1 31]]}]]").ends_with("in offset order"));
+        assert_eq!(with_aborted(f, "[[:poll {}]]"), "invalid: the log skipped a message");
     }
     assert!(with_aborted("txn", "[[:poll]]").ends_with("1 acknowledged message was never polled"));
     // Outside of a transaction, a failed poll did not happen.
-    assert_eq!(with_aborted("poll", "[[:poll]]"), "invalid: the log passed over a message");
+    assert_eq!(with_aborted("poll", "[[:poll]]"), "invalid: the log skipped a message");
 }
 
 #[test]
@@ -143,7 +146,7 @@ fn a_message_that_nobody_reads_between_others_is_lost() {
     let others = [poll(1, r#"[["poll",{"0":[[0,10]]}]]"#), poll(2, r#"[["poll",{"0":[[2,12]]}]]"#)];
     let (verdict, sentence) = judged(&[&SENT[..], &others].concat());
     assert_eq!(verdict, Verdict::Invalid);
-    assert!(sentence.contains("never this one"), "{sentence}");
+    assert!(sentence.contains("were both polled"), "{sentence}");
     // The newest may still come.
     let first = [poll(1, r#"[["poll",{"0":[[0,10]]}]]"#), poll(2, r#"[["poll",{"0":[[1,11]]}]]"#)];
     assert_eq!(judged(&[&SENT[..], &first].concat()).0, Verdict::Valid);

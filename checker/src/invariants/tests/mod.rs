@@ -132,7 +132,10 @@ fn every_key_is_an_object_of_its_own() {
     assert_eq!(judged(&of_written(&operations), ModelChoice::UniqueIds).verdict, Verdict::Valid);
     operations[3].seen = Some("7".to_owned());
     let judgement = judged(&of_written(&operations), ModelChoice::UniqueIds);
-    assert_eq!(judgement.decisive().unwrap().message, "id generator `b` gave an id twice");
+    assert_eq!(
+        judgement.decisive().unwrap().message,
+        "id generator `b` returned the same id twice"
+    );
     assert_eq!(judgement.decisive().unwrap().rule, "unique-ids");
     let verdicts: Vec<Verdict> =
         judgement.examination.objects.iter().map(ObjectResult::verdict).collect();
@@ -147,7 +150,7 @@ fn what_a_model_does_not_know_makes_its_object_unknown() {
         let said = said(ModelChoice::Bank, &format!("{bank}{unknown}"));
         assert_eq!(
             said,
-            "unknown: the bank could not be judged: `deposit` on line 5 is not an operation of this model"
+            "unknown: the bank could not be checked: `deposit` on line 5 is not an operation of this model"
         );
     }
     // What failed did not happen.
@@ -181,8 +184,8 @@ fn without_an_observation_nothing_is_proved() {
     }
     assert_eq!(
         said(unseen[0].0, unseen[0].1),
-        "vacuous: nothing was taken out of the queue, so nothing is proved\n  \
-         remedy: the history needs successful reads with the values they returned"
+        "vacuous: no element was dequeued, so there was nothing to check\n  \
+         remedy: the history needs successful reads, including the values they returned"
     );
 }
 

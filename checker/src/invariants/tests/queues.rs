@@ -17,8 +17,8 @@ fn elements_come_out_in_any_order() {
 fn an_element_comes_out_as_often_as_it_went_in() {
     let twice = "enqueue 1 0 1 1\ndequeue null 2 3 1\ndequeue null 2 4 1\n";
     insta::assert_snapshot!(said(UnorderedQueue, twice), @"
-    invalid: the queue gave out an element too often
-      process 2 took 1 out at 0.004 s: it had come out 2 times by then, and only 1 enqueue of it had begun
+    invalid: the queue returned an element more often than it was enqueued
+      process 2 dequeued 1 at 0.004 s; by then that element had been dequeued 2 times, but only 1 enqueue of it had begun
     ");
     for second in ["enqueue 1 0 - -", "enqueue 1 4 5 1"] {
         check(UnorderedQueue, &format!("{twice}{second}"), Verdict::Valid);
@@ -28,8 +28,8 @@ fn an_element_comes_out_as_often_as_it_went_in() {
     }
     // Delivered again, which is told and allowed.
     insta::assert_snapshot!(said(TotalQueue, twice), @"
-    valid: the queue lost no element, and gave out none that never went in
-      1 element came out more often than it went in, which `total-queue` allows
+    valid: the queue lost no element, and returned only elements that had been enqueued
+      1 element was dequeued more often than it was enqueued, which the model `total-queue` allows
     ");
 }
 
@@ -39,15 +39,15 @@ fn nothing_comes_out_that_never_went_in() {
         let said = |rows: &str| said(model, rows).lines().nth(1).unwrap().trim().to_owned();
         assert_eq!(
             said("dequeue null 0 1 9"),
-            "process 0 took 9 out at 0.001 s, and nobody had enqueued it"
+            "process 0 dequeued 9 at 0.001 s, but no client had enqueued it"
         );
         assert_eq!(
             said("enqueue 9 0 1 fail\ndequeue null 2 3 9"),
-            "process 1 took 9 out at 0.003 s, although its enqueue by process 0 had failed"
+            "process 1 dequeued 9 at 0.003 s, although the enqueue of that element by process 0 had failed"
         );
         assert_eq!(
             said("enqueue 9 5 6 9\ndequeue null 2 3 9"),
-            "process 1 took 9 out at 0.003 s, before process 0 began to enqueue it at 0.005 s"
+            "process 1 dequeued 9 at 0.003 s, before process 0 began to enqueue it at 0.005 s"
         );
         // A drain takes out elements too.
         check(model, "enqueue 9 0 1 9\ndrain null 2 3 [9,8]", Verdict::Invalid);
@@ -59,7 +59,7 @@ fn only_a_complete_drain_shows_that_an_element_is_lost() {
     let lost = "enqueue 1 0 1 1\nenqueue 2 0 2 2\nenqueue 3 0 9 3\ndrain null 5 6 [2]\n";
     insta::assert_snapshot!(said(UnorderedQueue, lost), @"
     invalid: the queue lost an element
-      process 0 had enqueued 1 by 0.001 s, before process 3 began to drain the queue at 0.005 s, and it never came out
+      process 0 finished enqueuing 1 at 0.001 s, before process 3 began to drain the queue at 0.005 s, but that element was never dequeued
     ");
     // What may still be in the queue, or with somebody, is not lost.
     let excuses = [
@@ -90,8 +90,8 @@ fn a_dequeue_of_unknown_outcome_holds_one_element() {
     let rows = "enqueue 1 0 1 1\nenqueue 2 0 2 2\nenqueue 3 0 - -\ndequeue null 1 - -\ndrain null 5 6 []\n";
     insta::assert_snapshot!(said(UnorderedQueue, rows), @"
     invalid: the queue lost an element
-      2 elements that went in before process 4 began to drain the queue at 0.005 s never came out
-      dequeues of unknown outcome can hold only 1 of them
+      2 elements had been enqueued before process 4 began to drain the queue at 0.005 s, but never left the queue
+      dequeues with an unknown outcome can account for at most 1 of the missing elements
     ");
     check(UnorderedQueue, &format!("{rows}dequeue null 9 - -"), Verdict::Valid);
 }
@@ -112,8 +112,8 @@ fn a_drain_may_not_say_what_it_took() {
 #[test]
 fn a_total_queue_ends_empty() {
     insta::assert_snapshot!(said(TotalQueue, "enqueue 1 0 1 1"), @r"
-    vacuous: nothing was taken out of the queue, so nothing is proved
-      remedy: the history needs successful reads with the values they returned
+    vacuous: no element was dequeued, so there was nothing to check
+      remedy: the history needs successful reads, including the values they returned
     ");
     check(
         TotalQueue,
@@ -131,7 +131,7 @@ fn the_first_certain_violation_is_told() {
         &history("dequeue null 0 8 7\ndequeue null 1 3 8\ndequeue null 2 9 9"),
         UnorderedQueue,
     );
-    assert!(judgement.witness.unwrap().sentence.contains("took 8 out"));
+    assert!(judgement.witness.unwrap().sentence.contains("dequeued 8"));
 }
 
 #[test]
@@ -143,8 +143,8 @@ fn an_ordered_queue_gives_out_the_older_element_first() {
         dequeue null 6 7 1";
     check(UnorderedQueue, rows, Verdict::Valid);
     insta::assert_snapshot!(said(OrderedQueue, rows), @"
-    invalid: the queue gave out a newer element before an older one
-      1 had gone in by 0.001 s, 2 began to at 0.002 s; but 2 was out by 0.005 s, and 1 began to come out at 0.006 s
+    invalid: the queue returned elements out of FIFO order
+      the enqueue of 1 finished at 0.001 s, before the enqueue of 2 began at 0.002 s, but 2 was dequeued first: its dequeue finished at 0.005 s, and the dequeue of 1 only began at 0.006 s
     ");
     check(OrderedQueue, &rows.replace("6 7", "5 7"), Verdict::Valid);
     check(OrderedQueue, &rows.replace("enqueue 2 2", "enqueue 2 1"), Verdict::Valid);

@@ -16,25 +16,25 @@ fn an_acknowledged_element_is_there_at_the_end() {
     let lost = "add 1 0 1 1\nadd 2 0 2 2\nadd 3 0 1 3\nread null 5 6 [3]";
     insta::assert_snapshot!(said(TolerantSet, lost), @"
     invalid: the set lost an element
-      the read by process 3 (0.005 s to 0.006 s), the last one, lacks 1, whose add by process 0 had returned at 0.001 s
-      it lacks 1 more acknowledged element too
+      the read by process 3 (0.005 s to 0.006 s), which is the last read, is missing 1, although process 0 had finished adding that element at 0.001 s
+      the same read is also missing 1 other acknowledged element
     ");
 }
 
 #[test]
 fn what_nobody_added_is_not_there() {
     insta::assert_snapshot!(said(TolerantSet, "add 1 0 1 1\nread null 5 6 [1,9]"), @"
-    invalid: the set holds an element that was never added
-      the read by process 1 (0.005 s to 0.006 s), the last one, holds 9, which nobody added
+    invalid: the set contains an element that was never added
+      the read by process 1 (0.005 s to 0.006 s), which is the last read, returned 9, which no client added
     ");
     // Jepsen's checker takes the attempt for enough.
     insta::assert_snapshot!(said(TolerantSet, "add 1 0 1 fail\nread null 5 6 [1]"), @"
-    invalid: the set holds an element that was never added
-      the read by process 1 (0.005 s to 0.006 s), the last one, holds 1, although its add by process 0 had failed
+    invalid: the set contains an element that was never added
+      the read by process 1 (0.005 s to 0.006 s), which is the last read, returned 1, although the add of that element by process 0 had failed
     ");
     insta::assert_snapshot!(said(TolerantSet, "read null 5 6 [1]\nadd 1 8 9 1"), @"
-    invalid: the set holds an element that was never added
-      the read by process 0 (0.005 s to 0.006 s), the last one, holds 1, before process 1 began to add it at 0.008 s
+    invalid: the set contains an element that was never added
+      the read by process 0 (0.005 s to 0.006 s), which is the last read, returned 1, before process 1 began to add it at 0.008 s
     ");
 }
 

@@ -215,7 +215,8 @@ fn check_part<M: Model>(
         let f =
             visible(history.function(&history.operations[foreign as usize]), FUNCTION_CHARS_MAX);
         let reason = format!(
-            "`{f}` on line {line} is not an operation of a {}, by its name or its value",
+            "`{f}` on line {line} is not an operation of a {}: the model does not support its \
+             name or its value",
             model.name()
         );
         return ("search", check.undecided(reason, None, Progress::default()));
@@ -344,7 +345,7 @@ impl<M: Model> Check<'_, M> {
                     .expect("a search that is stuck has an operation left that must happen");
                 match refusal::explain(self.model, self.problem, progress.order, first, None, meter) {
                     Some(refusal) => Answer::Invalid(Box::new(refusal)),
-                    None => self.undecided("two searches disagree: their hashes collided".into(), None, Progress::default()),
+                    None => self.undecided("two searches gave different results because of a hash collision".into(), None, Progress::default()),
                 }
             }
             Outcome::Ended(end, progress) => self.undecided(end.to_string(), Some(end), progress),

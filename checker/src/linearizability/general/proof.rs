@@ -123,9 +123,10 @@ pub(in crate::linearizability) fn claims_and_windows<M: Model>(
     choice: ModelChoice,
     proof: &ModelProof,
 ) -> Result<Option<String>, String> {
-    let named = proof.operations().ok_or("it has not one of a claim and a window")?;
+    let named =
+        proof.operations().ok_or("the proof must contain exactly one of a claim and a window")?;
     let first = named.first().and_then(|&place| history.operations.get(place));
-    let key = first.ok_or("it names no operation of this history")?.key;
+    let key = first.ok_or("the proof refers to no operation of this history")?.key;
     let places: Vec<u32> = if choice == ModelChoice::Kv {
         related(history, model, &named)
     } else {
@@ -139,7 +140,7 @@ pub(in crate::linearizability) fn claims_and_windows<M: Model>(
             .map(|()| None)
             .map_err(|error| error.to_string());
     }
-    let window = proof.window.as_ref().ok_or("it has neither a claim nor a window")?;
+    let window = proof.window.as_ref().ok_or("the proof contains neither a claim nor a window")?;
     let mut values: Option<Vec<Value>> = window
         .values
         .as_ref()
@@ -147,7 +148,7 @@ pub(in crate::linearizability) fn claims_and_windows<M: Model>(
     values.iter_mut().for_each(|values| values.sort());
     let refusal = Refusal {
         prefix: Vec::new(),
-        stuck: *window.operations.last().ok_or("its window is empty")?,
+        stuck: *window.operations.last().ok_or("the proof's window contains no operations")?,
         certain_ns: window.certain_ns,
         window: window.operations.clone(),
         values,
@@ -169,7 +170,7 @@ pub(in crate::linearizability) fn claims_and_windows<M: Model>(
     match refuted {
         Ok(()) => Ok(None),
         Err(error) if error == TOO_LARGE => Ok(Some(format!(
-            "the window of `{}` is too large to try every order of it",
+            "the proof's window for `{}` has too many operations to try every order",
             proof.object
         ))),
         Err(error) => Err(error.to_string()),

@@ -22,7 +22,8 @@ use crate::model::{Call, Kv, KvInPlace, Model, Set, Value};
 pub struct Rejection(&'static str);
 
 /// A window is too large to try every order of it.
-pub(super) const TOO_LARGE: Rejection = Rejection("the window is too large to try every order");
+pub(super) const TOO_LARGE: Rejection =
+    Rejection("the proof's window has too many operations to try every order");
 
 /// Configurations that trying every order of a window may take: seconds.
 pub(super) const WINDOW_MAX: usize = 1_000_000;
@@ -65,9 +66,10 @@ fn replayed<M: Model>(
     let read = |place: usize| {
         let operation = history.operations.get(place);
         let operation =
-            operation.ok_or(Rejection("the object names an operation that does not exist"))?;
-        let op = meaning(model, &Call::of(history, operation))
-            .map_err(|_| Rejection("the model does not know an operation"))?;
+            operation.ok_or(Rejection("the proof refers to an operation that does not exist"))?;
+        let op = meaning(model, &Call::of(history, operation)).map_err(|_| {
+            Rejection("the history contains an operation that the model does not support")
+        })?;
         Ok(op.map(|op| (op, interval(history, operation))))
     };
     let mut state = model.initial();
@@ -75,20 +77,28 @@ fn replayed<M: Model>(
     for &place in order {
         let number = u32::try_from(place).ok().and_then(|place| own.binary_search(&place).ok());
         let is_new = number.is_some_and(|number| std::mem::replace(&mut is_left[number], false));
-        require(is_new, "the order names an operation twice, or one of another object")?;
-        let (op, (invoked_ns, returned_ns)) =
-            read(place)?.ok_or(Rejection("the order names an operation that says nothing"))?;
+        require(
+            is_new,
+            "the proof's order lists an operation twice, or lists an operation on another object",
+        )?;
+        let (op, (invoked_ns, returned_ns)) = read(place)?.ok_or(Rejection(
+            "the proof's order lists an operation that neither changes nor observes the object",
+        ))?;
         latest_invocation_ns = latest_invocation_ns.max(invoked_ns);
         require(
             returned_ns >= latest_invocation_ns,
-            "an operation stands after one that began after its return",
+            "the proof's order violates real-time order: an operation is placed after one that \
+             began after it had returned",
         )?;
-        require(model.advance(&mut state, &op), "the model does not allow a step")?;
+        require(
+            model.advance(&mut state, &op),
+            "the proof's order contains a step that the model does not allow",
+        )?;
     }
     for (&place, _) in own.iter().zip(&is_left).filter(|(_, is_left)| **is_left) {
         let need_not =
             read(place as usize)?.is_none_or(|(_, (_, returned_ns))| returned_ns == NEVER);
-        require(need_not, "the order leaves out an operation that happened")?;
+        require(need_not, "the proof's order omits an operation that took effect")?;
     }
     Ok(())
 }
@@ -112,15 +122,16 @@ pub fn invalid<M: Model>(
     };
     let mut items = Vec::new();
     let distinct: HashSet<&usize> = refusal.window.iter().collect();
-    require(distinct.len() == refusal.window.len(), "the window names an operation twice")?;
+    require(distinct.len() == refusal.window.len(), "the proof's window lists an operation twice")?;
     for &place in &refusal.window {
         let operation = history.operations.get(place).filter(|_| own.contains(&place));
-        let operation =
-            operation.ok_or(Rejection("the window names an operation of another object"))?;
+        let operation = operation
+            .ok_or(Rejection("the proof's window lists an operation on another object"))?;
         let op = meaning(model, &Call::of(history, operation)).ok().flatten();
-        let op = op
-            .and_then(|op| model.project(&op, &kept))
-            .ok_or(Rejection("the window names an operation that says nothing"))?;
+        let op = op.and_then(|op| model.project(&op, &kept)).ok_or(Rejection(
+            "the proof's window lists an operation that neither changes nor observes the \
+                 object",
+        ))?;
         let (invoked_ns, returned_ns) = interval(history, operation);
         let by_then =
             u64::try_from(returned_ns).is_ok_and(|returned_ns| returned_ns <= refusal.certain_ns);
@@ -131,7 +142,7 @@ pub fn invalid<M: Model>(
         let operation = history
             .operations
             .get(*place)
-            .ok_or(Rejection("the object names an operation that does not exist"))?;
+            .ok_or(Rejection("the proof refers to an operation that does not exist"))?;
         let op = meaning(model, &Call::of(history, operation)).ok().flatten();
         let begun =
             interval(history, operation).0 <= i64::try_from(refusal.certain_ns).unwrap_or(NEVER);
@@ -139,12 +150,15 @@ pub fn invalid<M: Model>(
             op.filter(|op| begun && !model.observes(op)).and_then(|op| model.project(&op, &kept));
         if missing.is_some() {
             let refuted = is_kv::<M>() && texts::refutes(history, places, &refusal.window);
-            return require(refuted, "the window leaves out an operation that may matter");
+            return require(
+                refuted,
+                "the proof's window omits an operation that could affect the result",
+            );
         }
     }
     match try_all(model, &items, configurations) {
         Some(false) => Ok(()),
-        Some(true) => Err(Rejection("the window has a linearization")),
+        Some(true) => Err(Rejection("the operations in the proof's window are linearizable")),
         None => Err(TOO_LARGE),
     }
 }

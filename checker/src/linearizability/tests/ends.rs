@@ -31,9 +31,12 @@ fn unknown(options: &Options<'_>) -> String {
 #[track_caller]
 fn check_says_where(reason: &str, begin: &str) {
     assert!(reason.starts_with(begin), "{reason}");
-    for part in
-        [" between ", " operations at once and ", " of unknown outcome open; ", " is linearizable"]
-    {
+    for part in [
+        " between ",
+        " operations were concurrent and ",
+        " with an unknown outcome were pending; ",
+        " is linearizable",
+    ] {
         assert!(reason.contains(part), "{part:?} is missing: {reason}");
     }
 }
@@ -42,14 +45,14 @@ fn check_says_where(reason: &str, begin: &str) {
 fn a_budget_of_configurations_ends_with_how_far_the_key_is_proved() {
     let budget = Budget { configurations: 500, ..Budget::default() };
     let reason = unknown(&Options { budget, ..Options::default() });
-    check_says_where(&reason, "the budget of 500 configurations ended between ");
+    check_says_where(&reason, "the search reached its limit of 500 configurations between ");
 }
 
 #[test]
 fn a_budget_of_bytes_ends_with_how_far_the_key_is_proved() {
     let budget = Budget { bytes: 20_000, ..Budget::default() };
     let reason = unknown(&Options { budget, ..Options::default() });
-    check_says_where(&reason, "the budget of 20000 bytes ended between ");
+    check_says_where(&reason, "the search reached its memory limit of 20000 bytes between ");
 }
 
 #[test]

@@ -22,8 +22,8 @@ fn a_stale_read() {
     assert_snapshot!(text("2 write 16 1100 1150 \n 3 write 17 1190 1203 \n 5 read 16 1207 1209 \n 4 read 17 1300 1301"), @r"
     key `k` is not linearizable, as these 3 operations show
 
-      write 17 by process 3 returned at 1.203 s, before process 5 began the read at 1.207 s that still saw 16
-      16 came first: write 16 by process 2 returned at 1.150 s, before process 3 began write 17 at 1.190 s
+      process 3 finished writing 17 at 1.203 s, but a read that process 5 began later, at 1.207 s, still returned 16
+      16 is older: process 2 finished writing 16 at 1.150 s, before process 3 began writing 17 at 1.190 s
 
       invoked  returned  process  node  operation   lines
       1.100 s  1.150 s   2        n2    write 16    1, 2
@@ -37,8 +37,8 @@ fn a_read_of_nothing_after_a_write() {
     assert_snapshot!(text("1 write 16 1100 1150 \n 5 read - 1207 1209"), @r"
     key `k` is not linearizable, as these 2 operations show
 
-      write 16 by process 1 returned at 1.150 s, before process 5 began the read at 1.207 s that still saw null
-      null is the value before any write
+      process 1 finished writing 16 at 1.150 s, but a read that process 5 began later, at 1.207 s, still returned null
+      null is older: the register held it before any write
 
       invoked  returned  process  node  operation     lines
       1.100 s  1.150 s   1        n1    write 16      1, 2
@@ -51,8 +51,8 @@ fn reads_that_go_back() {
     assert_snapshot!(text("1 write 1 0 5 \n 2 write 2 10 - \n 3 read 2 20 30 \n 4 read 1 31 40"), @r"
     key `k` is not linearizable, as these 4 operations show
 
-      the read of 2 by process 3 returned at 0.030 s, before process 4 began the read at 0.031 s that still saw 1
-      1 came first: write 1 by process 1 returned at 0.005 s, before process 3 began the read at 0.020 s that saw 2
+      process 3 finished reading 2 at 0.030 s, but a read that process 4 began later, at 0.031 s, still returned 1
+      1 is older: process 1 finished writing 1 at 0.005 s, before process 3 began reading 2 at 0.020 s
 
       invoked  returned  process  node  operation  lines
       0.000 s  0.005 s   1        n1    write 1    1, 2
@@ -67,8 +67,8 @@ fn concurrent_writes_seen_in_two_orders() {
     assert_snapshot!(text("1 write 1 0 100 \n 2 write 2 0 100 \n 3 read 1 10 20 \n 3 read 2 30 40 \n 4 read 1 50 60"), @r"
     key `k` is not linearizable, as these 5 operations show
 
-      the read of 2 by process 3 returned at 0.040 s, before process 4 began the read at 0.050 s that still saw 1
-      1 came first: the read of 1 by process 3 returned at 0.020 s, before process 3 began the read at 0.030 s that saw 2
+      process 3 finished reading 2 at 0.040 s, but a read that process 4 began later, at 0.050 s, still returned 1
+      1 is older: process 3 finished reading 1 at 0.020 s, before process 3 began reading 2 at 0.030 s
 
       invoked  returned  process  node  operation  lines
       0.000 s  0.100 s   1        n1    write 1    1, 9
@@ -84,7 +84,7 @@ fn a_phantom() {
     assert_snapshot!(text("1 write 1 0 5 \n 2 read 99 10 20"), @r"
     key `k` is not linearizable, as this operation shows
 
-      process 2 read 99 at 0.020 s, which nobody wrote
+      process 2 read 99 at 0.020 s, but no client wrote that value
 
       invoked  returned  process  node  operation   lines
       0.010 s  0.020 s   2        n2    read -> 99  3, 4
@@ -96,11 +96,11 @@ fn a_refused_write_that_was_read() {
     assert_snapshot!(text("1 write 1 0 5 fail \n 2 read 1 10 20"), @r"
     key `k` is not linearizable, as these 2 operations show
 
-      process 2 read 1 at 0.020 s, although that write by process 1 was refused at 0.005 s
+      process 2 read 1 at 0.020 s, although the write of that value by process 1 failed at 0.005 s
 
-      invoked  returned  process  node  operation          lines
-      0.000 s  0.005 s   1        n1    write 1 (refused)  1, 2
-      0.010 s  0.020 s   2        n2    read -> 1          3, 4
+      invoked  returned  process  node  operation         lines
+      0.000 s  0.005 s   1        n1    write 1 (failed)  1, 2
+      0.010 s  0.020 s   2        n2    read -> 1         3, 4
     ");
 }
 
@@ -109,7 +109,7 @@ fn a_read_from_the_future() {
     assert_snapshot!(text("1 read 1 0 5 \n 2 write 1 6 9"), @"
     key `k` is not linearizable, as these 2 operations show
 
-      process 1 read 1 at 0.005 s, and no write of it had begun by then
+      process 1 read 1 at 0.005 s, before any write of that value had begun
 
       invoked  returned  process  node  operation  lines
       0.000 s  0.005 s   1        n1    read -> 1  1, 2
@@ -128,8 +128,8 @@ fn times_are_shown_as_finely_as_they_must_be() {
     assert_snapshot!(witness(&History::read(lines.join("\n").as_bytes()).unwrap()).text(), @r"
     the register is not linearizable, as these 2 operations show
 
-      write 1 by process 1 returned at 1.000000450 s, before process 2 began the read at 1.000000451 s that still saw null
-      null is the value before any write
+      process 1 finished writing 1 at 1.000000450 s, but a read that process 2 began later, at 1.000000451 s, still returned null
+      null is older: the register held it before any write
 
       invoked        returned       process  node  operation     lines
       1.000000001 s  1.000000450 s  1        -     write 1       1, 2
@@ -148,7 +148,7 @@ fn hostile_text_is_spelled_out_in_the_text_and_kept_in_the_lines() {
     assert_snapshot!(witness.text(), @r#"
     key `k\u{1b}[31m\u{a}`` is not linearizable, as this operation shows
 
-      process 1 read "\u{9b}\u0007 a value that is far too long to… at 0.000000002 s, which nobody wrote
+      process 1 read "\u{9b}\u0007 a value that is far too long to… at 0.000000002 s, but no client wrote that value
 
       invoked        returned       process  node       operation                                               lines
       0.000000001 s  0.000000002 s  1        n\u{202e}  read -> "\u{9b}\u0007 a value that is far too long to…  1, 2

@@ -80,39 +80,48 @@ impl<'a> Replay<'a> {
         let (mut value, mut latest_invocation_ns) = (ValueId::NULL, 0);
         for &place in order {
             let operation = self.history.operations.get(place);
-            let operation =
-                operation.ok_or(Rejection("the order names an operation that does not exist"))?;
-            require(operation.key == key, "the order names an operation on another key")?;
+            let operation = operation
+                .ok_or(Rejection("the proof's order lists an operation that does not exist"))?;
+            require(operation.key == key, "the proof's order lists an operation on another key")?;
             require(
                 !std::mem::replace(&mut self.used[place], true),
-                "the order names an operation twice",
+                "the proof's order lists an operation twice",
             )?;
             latest_invocation_ns = latest_invocation_ns.max(operation.invoked_ns);
             let returned_ns = operation.returned_ns().unwrap_or(u64::MAX);
             require(
                 returned_ns.saturating_add(self.history.clock_error_ns()) >= latest_invocation_ns,
-                "an operation stands after one that began after its return",
+                "the proof's order violates real-time order: an operation is placed after one \
+                 that began after it had returned",
             )?;
             owed -= usize::from(operation.outcome != Outcome::Unknown).min(owed);
             match claim(self.history, operation) {
-                Some(Claim::Was(seen)) => {
-                    require(seen == value, "a read does not see the last value written")?
-                }
-                Some(Claim::WasNot(expected)) => {
-                    require(expected != value, "a failed compare-and-set finds what it expects")?
-                }
+                Some(Claim::Was(seen)) => require(
+                    seen == value,
+                    "in the proof's order, a read does not return the last value written",
+                )?,
+                Some(Claim::WasNot(expected)) => require(
+                    expected != value,
+                    "in the proof's order, a compare-and-set fails although the register \
+                         holds the expected value",
+                )?,
                 Some(Claim::Becomes(written)) => value = written,
                 Some(Claim::WasAndBecomes(expected, new)) => {
-                    require(expected == value, "a compare-and-set does not find what it expects")?;
+                    require(
+                        expected == value,
+                        "in the proof's order, a compare-and-set succeeds although the register \
+                         does not hold the expected value",
+                    )?;
                     value = new;
                 }
                 None => {
                     return Err(Rejection(
-                        "the order contains an operation that says nothing of a register",
+                        "the proof's order lists an operation that neither changes nor observes \
+                         the register",
                     ));
                 }
             }
         }
-        require(owed == 0, "the order leaves out an operation that happened")
+        require(owed == 0, "the proof's order omits an operation that took effect")
     }
 }

@@ -19,16 +19,22 @@ impl Check<'_> {
         };
         require(
             returned(anchor)? && returned(unplaceable)?,
-            "the window has no beginning or no end",
+            "the first or last operation of the proof's window never returned",
         )?;
-        let initial = anchored_value(self.history, anchor)
-            .ok_or(Rejection("the window begins with no value"))?;
-        require(operations.is_sorted_by(|one, other| one < other), "an operation is named twice")?;
+        let initial = anchored_value(self.history, anchor).ok_or(Rejection(
+            "the first operation of the proof's window does not determine the register's value",
+        ))?;
+        require(
+            operations.is_sorted_by(|one, other| one < other),
+            "the proof's window lists an operation twice or out of order",
+        )?;
         let mut items = Vec::new();
         for &place in operations {
             self.operation(place)?;
             let item = windowed(self.history, place, anchor, unplaceable);
-            items.push(item.ok_or(Rejection("an operation lies outside of the window"))?);
+            items.push(
+                item.ok_or(Rejection("the proof lists an operation that is outside its window"))?,
+            );
         }
         let kept: FxHashSet<ValueId> =
             items.iter().flat_map(|item| values_of(item.meaning)).chain([initial]).collect();
@@ -47,10 +53,13 @@ impl Check<'_> {
                 looks_for_others || values_of(left_out.meaning).any(|value| kept.contains(&value));
             require(
                 left_out.meaning.written().is_none() || !bound,
-                "a change is left out that could explain the rest",
+                "the proof's window omits a write that could explain the other operations",
             )?;
         }
-        require(!has_order(&items, initial), "there is an order that explains the window")
+        require(
+            !has_order(&items, initial),
+            "the operations in the proof's window are linearizable",
+        )
     }
 }
 

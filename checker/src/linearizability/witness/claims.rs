@@ -77,7 +77,8 @@ impl<'a> Words<'a> {
             Claim::OutOfOrder { first, second, taken } => {
                 let (x, y) = (self.asked(first), self.asked(second));
                 format!(
-                    "enqueue {x} by process {} returned at {}, before process {} began enqueue {y} at {}, but {y} was dequeued first, by process {} at {}",
+                    "process {} finished enqueuing {x} at {}, before process {} began to enqueue \
+                     {y} at {}, but {y} was dequeued first, by process {} at {}",
                     self.process(first),
                     self.returned(first),
                     self.process(second),
@@ -88,19 +89,20 @@ impl<'a> Words<'a> {
             }
             Claim::NotEmpty { empty, ref there } => {
                 let found = format!(
-                    "process {} found the queue empty ({} to {})",
+                    "a dequeue by process {} ({} to {}) found the queue empty",
                     self.process(empty),
                     self.invoked(empty),
                     self.returned(empty)
                 );
                 match there[..] {
                     [enqueue] => format!(
-                        "{found}, although {} was in it since {}",
+                        "{found}, although {} had been in the queue since {}",
                         self.asked(enqueue),
                         self.returned(enqueue)
                     ),
                     _ => format!(
-                        "{found}, although at every moment of that one of {} was in it",
+                        "{found}, although at every instant of that dequeue the queue held at \
+                         least one of {}",
                         self.values(there)
                     ),
                 }
@@ -114,11 +116,11 @@ impl<'a> Words<'a> {
     fn of_set(&self, claim: &Claim) -> String {
         match claim {
             Claim::NeverAdded { read, value } => {
-                let holds = self.says(*read, ["holds", "found"], value);
+                let holds = self.says(*read, ["contains", "found"], value);
                 match self.with("add", &Value::of_json(value)).first() {
                     Some(&add) if self.operation(add).outcome == Outcome::Fail => {
                         format!(
-                            "{holds}, although that add by process {} was refused at {}",
+                            "{holds}, although the add of that element by process {} failed at {}",
                             self.process(add),
                             self.returned(add)
                         )
@@ -128,26 +130,27 @@ impl<'a> Words<'a> {
                         self.process(add),
                         self.invoked(add)
                     ),
-                    None => format!("{holds}, which nobody added"),
+                    None => format!("{holds}, which no client added"),
                 }
             }
             Claim::Missing { read, known, value } => {
                 let (lacks, value) = (self.lacks(*read, value), shown(value));
                 match self.history.function(self.operation(*known)) {
                     "add" => format!(
-                        "{lacks}, whose add by process {} had returned at {}",
+                        "{lacks}, although process {} had finished adding that element at {}",
                         self.process(*known),
                         self.returned(*known)
                     ),
                     _ => format!(
-                        "{lacks}, but process {} had seen {value} there before, at {}",
+                        "{lacks}, although process {} had already seen {value} in the set at {}",
                         self.process(*known),
                         self.returned(*known)
                     ),
                 }
             }
             Claim::Overtaken { read, first, lacks, saw } => format!(
-                "{}, but holds {}, whose add began after add {} by process {} had returned at {}",
+                "{} but contains {}, which was added later: that add began after the add of {} by \
+                 process {} had finished at {}",
                 self.lacks(*read, lacks),
                 shown(saw),
                 shown(lacks),
@@ -157,13 +160,14 @@ impl<'a> Words<'a> {
             Claim::Forked { one, other, only_one, only_other } => {
                 let (a, b) = (shown(only_one), shown(only_other));
                 format!(
-                    "{} holds {a} and lacks {b}, {} holds {b} and lacks {a}, and nobody removed either",
+                    "{} contains {a} but not {b}, while {} contains {b} but not {a}, and neither \
+                     element was removed",
                     self.read_of(*one),
                     self.read_of(*other)
                 )
             }
             Claim::ListedTwice { read, value } => {
-                format!("{} holds {} twice", self.read_of(*read), shown(value))
+                format!("{} contains {} twice", self.read_of(*read), shown(value))
             }
             _ => String::new(),
         }
@@ -187,11 +191,11 @@ impl<'a> Words<'a> {
                     self.invoked(enqueue)
                 ),
                 (None, Some(&enqueue)) => format!(
-                    "{dequeued}, although that enqueue by process {} was refused at {}",
+                    "{dequeued}, although the enqueue of that element by process {} failed at {}",
                     self.process(enqueue),
                     self.returned(enqueue)
                 ),
-                (None, None) => format!("{dequeued}, which nobody enqueued"),
+                (None, None) => format!("{dequeued}, but no client enqueued that element"),
             };
         }
         let by: Vec<String> = dequeues
@@ -207,7 +211,7 @@ impl<'a> Words<'a> {
             |place: &&usize| done(place) && Some(self.operation(**place).invoked_ns) <= until_ns;
         let count = enqueues.iter().filter(begun).count();
         format!(
-            "{value} was dequeued {}: {}, but by then enqueued {}",
+            "{value} was dequeued {} ({}), but by then it had been enqueued {}",
             times(dequeues.len()),
             by.join(", "),
             times(count)
@@ -220,29 +224,33 @@ impl<'a> Words<'a> {
         let acquires = self.f(last) == "acquire";
         match (acquires, &many[..], others.len()) {
             (true, &[holder, _], 0) => format!(
-                "process {process} acquired the lock at {}, while process {} held it: it had acquired it at {}, and no release had begun",
+                "process {process} acquired the lock at {}, although process {} had held it since \
+                 {} and no release had begun",
                 self.returned(last),
                 self.process(holder),
                 self.returned(holder)
             ),
             (false, _, 0) if first.is_none() => {
                 format!(
-                    "process {process} released the lock at {}, which nobody had acquired",
+                    "process {process} released the lock at {}, although no client had acquired it",
                     self.returned(last)
                 )
             }
             _ => {
                 let (one, other) =
                     if acquires { ("acquired", "release") } else { ("released", "acquire") };
-                let since =
-                    first.map_or_else(|| "the beginning".to_owned(), |first| self.invoked(first));
+                let since = first.map_or_else(
+                    || "the start of the history".to_owned(),
+                    |first| self.invoked(first),
+                );
                 let under_way = match others.len() {
-                    0 => format!("no {other} was under way"),
-                    1 => format!("only 1 {other} was under way"),
-                    n => format!("only {n} {other}s were under way"),
+                    0 => format!("no {other} was in progress"),
+                    1 => format!("only 1 {other} was in progress"),
+                    n => format!("only {n} {other}s were in progress"),
                 };
                 format!(
-                    "the lock was {one} {} between {since} and {}, last by process {process}, but {under_way} in that time",
+                    "the lock was {one} {} between {since} and {}, most recently by process \
+                     {process}, but {under_way} during that time",
                     times(many.len()),
                     self.returned(last)
                 )
@@ -310,14 +318,18 @@ impl<'a> Words<'a> {
         );
         match (self.is_low(read, least), uncertain) {
             (true, false) => format!(
-                "{saw}, although {least} had been added before it began at {}",
+                "{saw}, although the additions that finished before the read began at {} already \
+                 add up to {least}",
                 self.invoked(read)
             ),
             (true, true) => format!(
-                "{saw}, although it cannot have been below {least} since {}",
+                "{saw}, although the counter was at least {least} from the start of that read at \
+                 {}",
                 self.invoked(read)
             ),
-            (false, _) => format!("{saw}, although no more than {most} had been added by then"),
+            (false, _) => {
+                format!("{saw}, although the additions begun by then add up to at most {most}")
+            }
         }
     }
 
@@ -325,9 +337,9 @@ impl<'a> Words<'a> {
     pub(super) fn bound(&self, read: usize) -> String {
         let (least, most, _) = self.bounds(read);
         if self.is_low(read, least) {
-            format!("it was at least {least}")
+            format!("must be at least {least}")
         } else {
-            format!("it was at most {most}")
+            format!("must be at most {most}")
         }
     }
 
@@ -342,7 +354,7 @@ impl<'a> Words<'a> {
             self.refusal.values.as_deref(),
         ));
         format!(
-            "no order of these operations explains {what} by process {} ({} to {})",
+            "no valid order of these operations explains `{what}` by process {} ({} to {})",
             self.process(stuck),
             self.invoked(stuck),
             self.returned(stuck)
@@ -356,7 +368,7 @@ impl<'a> Words<'a> {
                 let value = self.asked(*first);
                 because.push(match self.dequeue_of(*first) {
                     Some(dequeue) => format!(
-                        "the dequeue of {value} by process {} began only at {}",
+                        "the dequeue of {value} by process {} did not begin until {}",
                         self.process(dequeue),
                         self.invoked(dequeue)
                     ),
@@ -368,7 +380,7 @@ impl<'a> Words<'a> {
                     let value = self.asked(enqueue);
                     because.push(match self.dequeue_of(enqueue) {
                         Some(dequeue) => format!(
-                            "{value} was enqueued at {} and its dequeue began at {}",
+                            "{value} was enqueued at {}, and its dequeue did not begin until {}",
                             self.returned(enqueue),
                             self.invoked(dequeue)
                         ),
@@ -385,8 +397,10 @@ impl<'a> Words<'a> {
         because.extend(lost.and_then(|lost| self.because_of_lost(&lost)));
         let clock_error_ns = self.history.clock_error_ns();
         if clock_error_ns > 0 {
-            because
-                .push(format!("the clocks of two processes differ by at most {clock_error_ns} ns"));
+            because.push(format!(
+                "this allows for a clock difference of up to {clock_error_ns} ns between \
+                     processes"
+            ));
         }
         because
     }
@@ -464,7 +478,7 @@ impl<'a> Words<'a> {
     }
 
     fn lacks(&self, read: usize, value: &str) -> String {
-        self.says(read, ["lacks", "did not find"], value)
+        self.says(read, ["is missing", "did not find"], value)
     }
 
     /// What a read of the whole holds, a question about one value finds.

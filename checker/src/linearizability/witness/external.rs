@@ -42,9 +42,9 @@ impl Witness {
             key: None,
             subject: Some((if name.is_some() { "partition" } else { "history" }, name)),
             breach: None,
-            heart: Some(Heart { line, words: "illegal in the model".to_owned(), gap: None }),
+            heart: Some(Heart { line, words: "not allowed by the model".to_owned(), gap: None }),
             sentence: format!(
-                "the model allows no order that includes `{}` on line {line}",
+                "the model allows no order of operations that includes `{}` on line {line}",
                 descriptions[&line]
             ),
             because: [Some(refused_states(found)), extent(found)].into_iter().flatten().collect(),
@@ -69,11 +69,12 @@ fn refused_states(found: &Counterexample) -> String {
     let states: Vec<String> = found.states.iter().map(|it| visible(it, STATE_CHARS_MAX)).collect();
     let which = match found.state_count {
         1 => "the state".to_owned(),
-        count if count == states.len() => format!("each of {count} states:"),
+        count if count == states.len() => format!("each of these {count} states:"),
         count => format!("each of {count} states, such as"),
     };
     format!(
-        "it is illegal after every legal order of what returned before it, that is in {which} {}",
+        "after any valid order of the operations that returned earlier, the model rejects this \
+         operation; it was tried in {which} {}",
         states.join(", ")
     )
 }
@@ -83,11 +84,18 @@ fn extent(found: &Counterexample) -> Option<String> {
     match (found.assumed, found.operations.len()) {
         (0, 1) => None,
         (0, _) => Some(
-            "the operations below cannot all have happened, whichever of the others took effect"
+            "the operations below contradict each other, regardless of which other operations \
+             took effect"
                 .to_owned(),
         ),
-        (1, _) => Some("this also relies on the first operation to return".to_owned()),
-        (count, _) => Some(format!("this also relies on the first {count} operations to return")),
+        (1, _) => Some(
+            "the counterexample also depends on the first operation that returned in the history"
+                .to_owned(),
+        ),
+        (count, _) => Some(format!(
+            "the counterexample also depends on the first {count} operations that returned in the \
+             history"
+        )),
     }
 }
 

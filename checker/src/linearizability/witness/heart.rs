@@ -31,7 +31,7 @@ impl Words<'_> {
     pub(super) fn heart(&self) -> Heart {
         let (place, words, gap) = match self.claim {
             Some(claim) => self.heart_of(claim),
-            None => (self.refusal.stuck, "no place left".to_owned(), None),
+            None => (self.refusal.stuck, "no linearization point".to_owned(), None),
         };
         Heart {
             line: self.operation(place).invoke_line(),
@@ -55,29 +55,31 @@ impl Words<'_> {
                 let shown = short(&value.to_string());
                 match (dequeues.len(), self.with("enqueue", &value).first()) {
                     (1, Some(&enqueue)) if self.operation(enqueue).outcome == Outcome::Fail => {
-                        (last, format!("enqueue {shown} was refused"), None)
+                        (last, format!("enqueue {shown} had failed"), None)
                     }
                     (1, Some(&enqueue)) => (last, "enqueued only".to_owned(), later(last, enqueue)),
-                    (1, None) => (last, format!("nobody enqueued {shown}"), None),
-                    _ => (last, format!("{shown} was dequeued already"), None),
+                    (1, None) => (last, format!("{shown} was never enqueued"), None),
+                    _ => (last, format!("{shown} already dequeued"), None),
                 }
             }
-            Claim::OutOfOrder { first, second, taken } => {
-                (taken, format!("{} came before {}", argument(first), argument(second)), None)
-            }
+            Claim::OutOfOrder { first, second, taken } => (
+                taken,
+                format!("{} was enqueued before {}", argument(first), argument(second)),
+                None,
+            ),
             Claim::NotEmpty { empty, ref there } => match there[..] {
                 [enqueue] => {
                     (empty, format!("{} was enqueued", argument(enqueue)), before(enqueue, empty))
                 }
-                _ => (empty, "it was never empty".to_owned(), None),
+                _ => (empty, "the queue was never empty".to_owned(), None),
             },
             Claim::NeverAdded { read, ref value } => {
                 match self.with("add", &Value::of_json(value)).first() {
                     Some(&add) if self.operation(add).outcome == Outcome::Fail => {
-                        (read, format!("add {} was refused", short(value)), None)
+                        (read, format!("add {} had failed", short(value)), None)
                     }
                     Some(&add) => (read, "added only".to_owned(), later(read, add)),
-                    None => (read, format!("nobody added {}", short(value)), None),
+                    None => (read, format!("{} was never added", short(value)), None),
                 }
             }
             Claim::Missing { read, known, ref value } => {
@@ -88,10 +90,10 @@ impl Words<'_> {
                 (read, format!("{} was added before {}", short(lacks), short(saw)), None)
             }
             Claim::Forked { other, ref only_one, .. } => {
-                (other, format!("lacks {}, which was read", short(only_one)), None)
+                (other, format!("misses {}, seen by another read", short(only_one)), None)
             }
             Claim::ListedTwice { read, ref value } => {
-                (read, format!("{} is there twice", short(value)), None)
+                (read, format!("{} appears twice", short(value)), None)
             }
             Claim::OutOfBounds { read } => (read, self.bound(read), None),
             Claim::Unbalanced { first, last } => {
@@ -99,7 +101,7 @@ impl Words<'_> {
                 match many[..] {
                     [holder, _] if others.is_empty() && self.f(last) == "acquire" => (
                         last,
-                        format!("process {} acquired it", self.process(holder)),
+                        format!("process {} took the lock", self.process(holder)),
                         before(holder, last),
                     ),
                     _ if self.f(last) == "acquire" => (last, "the lock was held".to_owned(), None),

@@ -87,40 +87,44 @@ impl Words<'_> {
             Certificate::Window(ref window) => {
                 let held = match window.anchor {
                     Place::INITIAL => self.at_first(),
-                    anchor => format!("what {} left or found", self.of(anchor)),
+                    anchor => format!("the value written or observed by {}", self.of(anchor)),
                 };
                 return format!(
-                    "no order of these operations explains {}, from {held} on",
+                    "no valid order of these operations explains {}, starting from {held}",
                     self.of(window.unplaceable)
                 );
             }
             Certificate::PhantomRead { read } => {
-                return format!("{}, which nobody wrote", self.read_of(read));
+                return format!("{}, but no client wrote that value", self.read_of(read));
             }
             Certificate::RefusedWriteRead { read, write }
             | Certificate::ReadFromTheFuture { read, write } => (read, write),
             Certificate::AgainstChain { first, then } => {
-                let backwards =
-                    edge(then, first).map(|edge| self.order(edge, "saw")).unwrap_or_default();
-                return format!("{backwards}, although the former comes of the latter");
+                let backwards = edge(then, first).map(|edge| self.order(edge)).unwrap_or_default();
+                return format!(
+                    "{backwards}, although a chain of compare-and-sets requires the opposite order"
+                );
             }
             Certificate::ReplacedTwice { one, other } => {
                 return format!(
-                    "{} and {} continue from one value, which was written once",
+                    "{} and {} show that two compare-and-sets replaced the same value, but that \
+                     value was written only once",
                     self.of(one),
                     self.of(other)
                 );
             }
             Certificate::Circle { operation } => {
                 return format!(
-                    "{} comes of compare-and-sets that go round in a circle",
+                    "{} depends on a circular chain of compare-and-sets: each expects a value \
+                     that only another of them wrote",
                     self.of(operation)
                 );
             }
             Certificate::FailedAlthoughEqual { cas, returned_first, began_last, .. } => {
                 let since = self.of(returned_first);
                 return format!(
-                    "{} failed, although what it expected was there: {since} before, {} after",
+                    "{} failed, although the register held the expected value throughout, as \
+                     shown by {since} before it and {} after it",
                     self.of(cas),
                     self.of(began_last)
                 );
@@ -128,7 +132,7 @@ impl Words<'_> {
             Certificate::Overlap { .. } => {
                 return edges(self.history, certificate)
                     .last()
-                    .map(|&edge| self.order(edge, "still saw"))
+                    .map(|&edge| self.contradiction(edge))
                     .unwrap_or_default();
             }
         };
@@ -137,12 +141,12 @@ impl Words<'_> {
         match *certificate {
             Certificate::RefusedWriteRead { .. } => {
                 format!(
-                    "{read_of}, although that write by process {writer} was refused at {}",
+                    "{read_of}, although the write of that value by process {writer} failed at {}",
                     self.returned(write)
                 )
             }
             // Which write came later is no part of what went wrong.
-            _ => format!("{read_of}, and no write of it had begun by then"),
+            _ => format!("{read_of}, before any write of that value had begun"),
         }
     }
 
@@ -151,62 +155,71 @@ impl Words<'_> {
         if let [earlier, main] = edges(self.history, certificate)[..] {
             let old = &self.history.operations[main.then];
             let value = self.value(old);
-            if earlier.first == Place::INITIAL {
-                because.push(format!("{value} is the value before any write"));
-            } else {
-                because.push(format!("{value} came first: {}", self.order(earlier, "saw")));
-            }
+            because.push(match (old.f == Function::Read, earlier.first == Place::INITIAL) {
+                (true, true) => format!("{value} is older: the register held it before any write"),
+                (true, false) => format!("{value} is older: {}", self.order(earlier)),
+                (false, true) => {
+                    format!("cas {value} depends on the initial value, which precedes every write")
+                }
+                (false, false) => {
+                    format!("the opposite order is required because {}", self.order(earlier))
+                }
+            });
         }
         let clock_error_ns = self.history.clock_error_ns();
         if clock_error_ns > 0 {
-            because
-                .push(format!("the clocks of two processes differ by at most {clock_error_ns} ns"));
+            because.push(format!(
+                "this allows for a clock difference of up to {clock_error_ns} ns between \
+                     processes"
+            ));
         }
         because
     }
 
-    /// "write 17 by process 3 returned at 1.203 s, before process 5 began the read at 1.207 s that
-    /// still saw 16".
-    fn order(&self, Edge { first, then }: Edge, saw: &str) -> String {
-        let first = match self.operation(first) {
-            None => "nothing was written at first,".to_owned(),
-            Some(write) if write.f == Function::Write => {
-                format!(
-                    "write {} by process {} returned at {},",
-                    self.value(write),
-                    self.process(write),
-                    self.returned(first)
-                )
-            }
-            Some(cas) if cas.f == Function::Cas => {
-                format!(
-                    "cas {} by process {} returned at {},",
-                    self.value(cas),
-                    self.process(cas),
-                    self.returned(first)
-                )
-            }
-            Some(read) => format!(
-                "the read of {} by process {} returned at {},",
-                self.value(read),
-                self.process(read),
-                self.returned(first)
-            ),
-        };
-        let then = &self.history.operations[then];
-        let (process, at, value) = (
+    /// "process 3 finished writing 17 at 1.203 s, but a read that process 5 began later, at
+    /// 1.207 s, still returned 16".
+    fn contradiction(&self, edge: Edge) -> String {
+        let then = &self.history.operations[edge.then];
+        if then.f != Function::Read {
+            return format!("{}, but their values require the opposite order", self.order(edge));
+        }
+        format!(
+            "{}, but a read that process {} began later, at {}, still returned {}",
+            self.finished(edge.first),
             self.process(then),
             self.history.moment(then.invoked_ns, self.digits),
-            self.value(then),
-        );
-        match then.f {
-            Function::Write => {
-                format!("{first} before process {process} began write {value} at {at}")
-            }
-            Function::Cas => format!("{first} before process {process} began cas {value} at {at}"),
-            _ => format!(
-                "{first} before process {process} began the read at {at} that {saw} {value}"
-            ),
+            self.value(then)
+        )
+    }
+
+    /// "process 1 finished writing 16 at 1.100 s, before process 3 began writing 17 at 1.200 s".
+    fn order(&self, Edge { first, then }: Edge) -> String {
+        let then = &self.history.operations[then];
+        format!(
+            "{}, before process {} began {} at {}",
+            self.finished(first),
+            self.process(then),
+            self.action(then),
+            self.history.moment(then.invoked_ns, self.digits)
+        )
+    }
+
+    /// "process 3 finished writing 17 at 1.203 s".
+    fn finished(&self, place: Place) -> String {
+        let Some(operation) = self.operation(place) else {
+            return format!("the register started with {}", self.at_first());
+        };
+        let (process, action) = (self.process(operation), self.action(operation));
+        format!("process {process} finished {action} at {}", self.returned(place))
+    }
+
+    /// "writing 17", "cas [1,2]", "reading 16".
+    fn action(&self, operation: &Operation) -> String {
+        let value = self.value(operation);
+        match operation.f {
+            Function::Write => format!("writing {value}"),
+            Function::Cas => format!("cas {value}"),
+            _ => format!("reading {value}"),
         }
     }
 
@@ -216,7 +229,7 @@ impl Words<'_> {
             return self.at_first();
         };
         let what = match operation.f {
-            Function::Write => "write",
+            Function::Write => "the write of",
             Function::Cas => "cas",
             _ => "the read of",
         };
@@ -234,7 +247,11 @@ impl Words<'_> {
         format!(
             "process {} {} {} at {}",
             self.process(operation),
-            if operation.f == Function::Cas { "found the value expected by cas" } else { "read" },
+            if operation.f == Function::Cas {
+                "observed the expected value of cas"
+            } else {
+                "read"
+            },
             self.value(operation),
             self.returned(read)
         )
@@ -246,7 +263,7 @@ impl Words<'_> {
 
     fn at_first(&self) -> String {
         format!(
-            "{} at the beginning",
+            "the initial value {}",
             visible(&self.history.shown_value(ValueId::NULL), SHOWN_CHARS_MAX)
         )
     }

@@ -55,8 +55,7 @@ impl Witness {
             text.push('\n');
         }
         if links > LINKS_SHOWN_MAX {
-            text +=
-                &format!("  and {links} compare-and-sets that lead from one value to the next\n");
+            text += &format!("  and {links} compare-and-sets, not shown, that link these values\n");
         }
         text
     }
@@ -79,7 +78,7 @@ impl Witness {
                 None => format!("cas {value} (failed)"),
             },
             ("cas", _) => format!("cas {value}"),
-            (_, Outcome::Fail) => format!("write {value} (refused)"),
+            (_, Outcome::Fail) => format!("write {value} (failed)"),
             _ => format!("write {value}"),
         };
         [

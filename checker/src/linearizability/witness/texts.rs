@@ -39,7 +39,8 @@ impl Words<'_> {
     pub(super) fn of_lost(&self, lost: &Lost) -> String {
         let Lost { append, read } = *lost;
         format!(
-            "process {} read {} at {}, without {}, which process {} had appended by {}, before the read began at {}",
+            "process {} read {} at {}, which is missing {}, although process {} had finished \
+             appending it at {}, before the read began at {}",
             self.process(read),
             shown(&self.seen(read).to_string()),
             self.returned(read),
@@ -57,7 +58,8 @@ impl Words<'_> {
         };
         let base = *self.refusal.window.iter().find(is_base)?;
         Some(format!(
-            "only the {} by process {}, which returned at {}, explains how that text begins",
+            "the start of the value read can only come from `{}` by process {}, which returned at \
+             {}",
             described::operation(&model::of_general(self.history, base, None)),
             self.process(base),
             self.returned(base)

@@ -163,7 +163,7 @@ fn a_drain_is_not_judged() {
     let Answer::Unknown(undecided) = result.answer else { unreachable!() };
     assert_eq!(
         undecided.reason,
-        "`drain` on line 3 is not an operation of a queue, by its name or its value"
+        "`drain` on line 3 is not an operation of a queue: the model does not support its name or its value"
     );
 }
 
@@ -257,7 +257,10 @@ fn what_nobody_knows_may_have_changed_all_of_its_object() {
 {"time":7,"type":"ok","process":0,"f":"add","key":"t","value":5}"#;
     let (verdicts, reason) = judged(ModelChoice::Set, lines);
     assert_eq!(verdicts, [Verdict::Unknown, Verdict::Valid]);
-    assert_eq!(reason, "`clear` on line 3 is not an operation of a set, by its name or its value");
+    assert_eq!(
+        reason,
+        "`clear` on line 3 is not an operation of a set: the model does not support its name or its value"
+    );
 }
 
 #[test]

@@ -100,8 +100,8 @@ fn a_queue_whose_values_change_places() {
     assert_snapshot!(text(ModelChoice::Queue, rows), @r"
     queue `k` is not linearizable, as these 4 operations show
 
-      enqueue 5 by process 1 returned at 0.010 s, before process 2 began enqueue 6 at 0.020 s, but 6 was dequeued first, by process 3 at 0.050 s
-      the dequeue of 5 by process 4 began only at 0.060 s
+      process 1 finished enqueuing 5 at 0.010 s, before process 2 began to enqueue 6 at 0.020 s, but 6 was dequeued first, by process 3 at 0.050 s
+      the dequeue of 5 by process 4 did not begin until 0.060 s
 
       invoked  returned  process  node  operation     lines
       0.000 s  0.010 s   1        -     enqueue 5     1, 2
@@ -114,12 +114,12 @@ fn a_queue_whose_values_change_places() {
 #[test]
 fn a_queue_that_gives_what_it_does_not_have() {
     let said = |rows| said(ModelChoice::Queue, rows);
-    assert_snapshot!(said("1 dequeue null 0 10 9"), @"process 1 dequeued 9 at 0.010 s, which nobody enqueued");
-    assert_snapshot!(said("1 enqueue 9 0 5 fail \n 2 dequeue null 10 20 9"), @"process 2 dequeued 9 at 0.020 s, although that enqueue by process 1 was refused at 0.005 s");
+    assert_snapshot!(said("1 dequeue null 0 10 9"), @"process 1 dequeued 9 at 0.010 s, but no client enqueued that element");
+    assert_snapshot!(said("1 enqueue 9 0 5 fail \n 2 dequeue null 10 20 9"), @"process 2 dequeued 9 at 0.020 s, although the enqueue of that element by process 1 failed at 0.005 s");
     assert_snapshot!(said("2 dequeue null 10 20 9 \n 1 enqueue 9 30 40 9"), @"process 2 dequeued 9 at 0.020 s, before process 1 began to enqueue it at 0.030 s");
-    assert_snapshot!(said("1 enqueue 9 0 5 9 \n 2 dequeue null 10 20 9 \n 3 dequeue null 15 30 9"), @"9 was dequeued twice: by process 2 at 0.020 s, by process 3 at 0.030 s, but by then enqueued once");
+    assert_snapshot!(said("1 enqueue 9 0 5 9 \n 2 dequeue null 10 20 9 \n 3 dequeue null 15 30 9"), @"9 was dequeued twice (by process 2 at 0.020 s, by process 3 at 0.030 s), but by then it had been enqueued once");
     assert_snapshot!(said("1 enqueue 9 0 5 9 \n 1 enqueue 8 6 7 8 \n 3 dequeue null 15 30 8"), @r"
-    enqueue 9 by process 1 returned at 0.005 s, before process 1 began enqueue 8 at 0.006 s, but 8 was dequeued first, by process 3 at 0.030 s
+    process 1 finished enqueuing 9 at 0.005 s, before process 1 began to enqueue 8 at 0.006 s, but 8 was dequeued first, by process 3 at 0.030 s
       9 was never dequeued
     ");
 }
@@ -128,14 +128,14 @@ fn a_queue_that_gives_what_it_does_not_have() {
 fn a_queue_that_is_not_empty() {
     let said = |rows| said(ModelChoice::Queue, rows);
     assert_snapshot!(said("1 enqueue 9 0 5 9 \n 2 dequeue null 10 20 null"), @r"
-    process 2 found the queue empty (0.010 s to 0.020 s), although 9 was in it since 0.005 s
+    a dequeue by process 2 (0.010 s to 0.020 s) found the queue empty, although 9 had been in the queue since 0.005 s
       9 was enqueued at 0.005 s and never dequeued
     ");
     let chain = "1 enqueue 9 0 5 9 \n 2 dequeue null 10 20 null \n 3 dequeue null 15 30 9 \n 4 enqueue 8 6 14 8 \n 4 dequeue null 25 40 8";
     assert_snapshot!(said(chain), @r"
-    process 2 found the queue empty (0.010 s to 0.020 s), although at every moment of that one of 9, 8 was in it
-      9 was enqueued at 0.005 s and its dequeue began at 0.015 s
-      8 was enqueued at 0.014 s and its dequeue began at 0.025 s
+    a dequeue by process 2 (0.010 s to 0.020 s) found the queue empty, although at every instant of that dequeue the queue held at least one of 9, 8
+      9 was enqueued at 0.005 s, and its dequeue did not begin until 0.015 s
+      8 was enqueued at 0.014 s, and its dequeue did not begin until 0.025 s
     ");
 }
 
@@ -145,20 +145,20 @@ fn a_set_that_forgets_invents_and_disagrees() {
     assert_snapshot!(text(ModelChoice::Set, "1 add 5 0 10 5 \n 1 add 6 11 12 6 \n 2 read null 20 30 [6]"), @r"
     set `k` is not linearizable, as these 2 operations show
 
-      the read by process 2 (0.020 s to 0.030 s) lacks 5, whose add by process 1 had returned at 0.010 s
+      the read by process 2 (0.020 s to 0.030 s) is missing 5, although process 1 had finished adding that element at 0.010 s
 
       invoked  returned  process  node  operation   lines
       0.000 s  0.010 s   1        -     add 5       1, 2
       0.020 s  0.030 s   2        -     read -> []  5, 6
     ");
-    assert_snapshot!(said("1 add 5 0 40 5 \n 2 read null 5 15 [5] \n 3 read null 20 30 []"), @"the read by process 3 (0.020 s to 0.030 s) lacks 5, but process 2 had seen 5 there before, at 0.015 s");
-    assert_snapshot!(said("2 read null 20 30 [6]"), @"the read by process 2 (0.020 s to 0.030 s) holds 6, which nobody added");
-    assert_snapshot!(said("1 add 6 0 10 fail \n 2 read null 20 30 [6]"), @"the read by process 2 (0.020 s to 0.030 s) holds 6, although that add by process 1 was refused at 0.010 s");
-    assert_snapshot!(said("2 read null 20 30 [6] \n 1 add 6 40 50 6"), @"the read by process 2 (0.020 s to 0.030 s) holds 6, before process 1 began to add it at 0.040 s");
-    assert_snapshot!(said("1 add 6 0 10 6 \n 2 read null 20 30 [6,6]"), @"the read by process 2 (0.020 s to 0.030 s) holds 6 twice");
-    assert_snapshot!(said("1 add 5 0 50 5 \n 2 add 6 0 50 6 \n 3 read null 5 10 [5] \n 4 read null 5 10 [6]"), @"the read by process 4 (0.005 s to 0.010 s) holds 6 and lacks 5, the read by process 3 (0.005 s to 0.010 s) holds 5 and lacks 6, and nobody removed either");
-    assert_snapshot!(said("1 add 5 0 10 5 \n 2 add 6 20 - 6 \n 3 read null 5 30 [6]"), @"the read by process 3 (0.005 s to 0.030 s) lacks 5, but holds 6, whose add began after add 5 by process 1 had returned at 0.010 s");
-    assert_snapshot!(said("1 add 5 0 10 5 \n 2 contains 5 20 30 false"), @"the contains by process 2 (0.020 s to 0.030 s) did not find 5, whose add by process 1 had returned at 0.010 s");
+    assert_snapshot!(said("1 add 5 0 40 5 \n 2 read null 5 15 [5] \n 3 read null 20 30 []"), @"the read by process 3 (0.020 s to 0.030 s) is missing 5, although process 2 had already seen 5 in the set at 0.015 s");
+    assert_snapshot!(said("2 read null 20 30 [6]"), @"the read by process 2 (0.020 s to 0.030 s) contains 6, which no client added");
+    assert_snapshot!(said("1 add 6 0 10 fail \n 2 read null 20 30 [6]"), @"the read by process 2 (0.020 s to 0.030 s) contains 6, although the add of that element by process 1 failed at 0.010 s");
+    assert_snapshot!(said("2 read null 20 30 [6] \n 1 add 6 40 50 6"), @"the read by process 2 (0.020 s to 0.030 s) contains 6, before process 1 began to add it at 0.040 s");
+    assert_snapshot!(said("1 add 6 0 10 6 \n 2 read null 20 30 [6,6]"), @"the read by process 2 (0.020 s to 0.030 s) contains 6 twice");
+    assert_snapshot!(said("1 add 5 0 50 5 \n 2 add 6 0 50 6 \n 3 read null 5 10 [5] \n 4 read null 5 10 [6]"), @"the read by process 4 (0.005 s to 0.010 s) contains 6 but not 5, while the read by process 3 (0.005 s to 0.010 s) contains 5 but not 6, and neither element was removed");
+    assert_snapshot!(said("1 add 5 0 10 5 \n 2 add 6 20 - 6 \n 3 read null 5 30 [6]"), @"the read by process 3 (0.005 s to 0.030 s) is missing 5 but contains 6, which was added later: that add began after the add of 5 by process 1 had finished at 0.010 s");
+    assert_snapshot!(said("1 add 5 0 10 5 \n 2 contains 5 20 30 false"), @"the contains by process 2 (0.020 s to 0.030 s) did not find 5, although process 1 had finished adding that element at 0.010 s");
 }
 
 #[test]
@@ -167,15 +167,15 @@ fn a_counter_out_of_its_bounds() {
     assert_snapshot!(text(ModelChoice::Counter, rows), @r"
     counter `k` is not linearizable, as these 2 operations show
 
-      process 4 read 6 at 0.030 s, although 12 had been added before it began at 0.020 s
+      process 4 read 6 at 0.030 s, although the additions that finished before the read began at 0.020 s already add up to 12
 
       invoked  returned  process  node  operation             lines
       0.000 s  0.012 s   -        -     add 12 (2 additions)  1, 4
       0.020 s  0.030 s   4        -     read -> 6             6, 7
     ");
-    assert_snapshot!(said(ModelChoice::Counter, &rows.replace("30 6", "30 14")), @"process 4 read 14 at 0.030 s, although no more than 13 had been added by then");
-    assert_snapshot!(said(ModelChoice::Counter, "1 add 5 0 10 5 \n 2 add -2 0 - 0 \n 4 read null 20 30 2"), @"process 4 read 2 at 0.030 s, although it cannot have been below 3 since 0.020 s");
-    assert_snapshot!(said(ModelChoice::Counter, "1 add 5 0 - 5 \n 4 read null 20 30 2"), @"no order of these operations explains read -> 2 by process 4 (0.020 s to 0.030 s)");
+    assert_snapshot!(said(ModelChoice::Counter, &rows.replace("30 6", "30 14")), @"process 4 read 14 at 0.030 s, although the additions begun by then add up to at most 13");
+    assert_snapshot!(said(ModelChoice::Counter, "1 add 5 0 10 5 \n 2 add -2 0 - 0 \n 4 read null 20 30 2"), @"process 4 read 2 at 0.030 s, although the counter was at least 3 from the start of that read at 0.020 s");
+    assert_snapshot!(said(ModelChoice::Counter, "1 add 5 0 - 5 \n 4 read null 20 30 2"), @"no valid order of these operations explains `read -> 2` by process 4 (0.020 s to 0.030 s)");
 }
 
 #[test]
@@ -197,15 +197,15 @@ fn a_lock_held_twice() {
     assert_snapshot!(text(ModelChoice::Mutex, &held), @r"
     lock `k` is not linearizable, as these 2 operations show
 
-      process 3 acquired the lock at 0.120 s, while process 2 held it: it had acquired it at 0.110 s, and no release had begun
+      process 3 acquired the lock at 0.120 s, although process 2 had held it since 0.110 s and no release had begun
 
       invoked  returned  process  node  operation  lines
       0.100 s  0.110 s   2        -     acquire    81, 83
       0.105 s  0.120 s   3        -     acquire    82, 84
     ");
-    assert_snapshot!(said("2 release null 0 10 null"), @"process 2 released the lock at 0.010 s, which nobody had acquired");
-    assert_snapshot!(said("1 acquire null 0 3 null \n 1 release null 5 30 null \n 2 acquire null 4 10 null \n 3 acquire null 15 20 null"), @"the lock was acquired 3 times between 0.000 s and 0.020 s, last by process 3, but only 1 release was under way in that time");
-    assert_snapshot!(said("1 acquire null 0 3 null \n 1 release null 5 10 null \n 2 release null 6 11 null"), @"the lock was released twice between 0.005 s and 0.011 s, last by process 2, but no acquire was under way in that time");
+    assert_snapshot!(said("2 release null 0 10 null"), @"process 2 released the lock at 0.010 s, although no client had acquired it");
+    assert_snapshot!(said("1 acquire null 0 3 null \n 1 release null 5 30 null \n 2 acquire null 4 10 null \n 3 acquire null 15 20 null"), @"the lock was acquired 3 times between 0.000 s and 0.020 s, most recently by process 3, but only 1 release was in progress during that time");
+    assert_snapshot!(said("1 acquire null 0 3 null \n 1 release null 5 10 null \n 2 release null 6 11 null"), @"the lock was released twice between 0.005 s and 0.011 s, most recently by process 2, but no acquire was in progress during that time");
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn a_transaction_that_sees_half_of_another() {
     assert_snapshot!(text(ModelChoice::Kv, rows), @"
     group of keys `x, y` is not strictly serializable, as these 2 operations show
 
-      no order of these operations explains txn r x 1, r y null by process 2 (0.020 s to 0.030 s)
+      no valid order of these operations explains `txn r x 1, r y null` by process 2 (0.020 s to 0.030 s)
 
       invoked  returned  process  node  operation            lines
       0.000 s  0.010 s   1        -     txn w x 1, w y 1     1, 4

@@ -36,7 +36,7 @@ pub fn claim(
         }
         _ => None,
     };
-    require(holds == Some(true), "the claim is not true of the history")
+    require(holds == Some(true), "the proof's claim does not hold in this history")
 }
 
 fn at<Op>(items: &[Seen<Op>], place: usize) -> Option<&Seen<Op>> {
