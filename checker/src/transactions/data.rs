@@ -148,16 +148,19 @@ pub struct Transactions {
 #[non_exhaustive]
 pub enum Refused {
     /// A key is both a register and a list.
-    #[error("key `{0}` is both written and appended to")]
+    #[error("key `{0}` is used both as a register (write) and as a list (append)")]
     MixedKey(String),
     /// A read saw something that its key cannot hold.
-    #[error("a read of `{0}` saw a list, but the key is written and not appended to")]
+    #[error(
+        "a read of `{0}` returned a list, but the key is a register: it is written, never \
+         appended to"
+    )]
     ListInRegister(String),
     /// A read saw something that its key cannot hold.
-    #[error("a read of `{0}` saw no list, but elements are appended to the key")]
+    #[error("a read of `{0}` did not return a list, although elements are appended to that key")]
     NoList(String),
     /// More keys, values or parts than can be numbered.
-    #[error("there are too many keys, values or transactions to judge")]
+    #[error("the history has too many keys, values or transactions to check")]
     TooMany,
 }
 

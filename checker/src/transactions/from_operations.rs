@@ -104,7 +104,8 @@ pub fn of_operations(
                 } else {
                     open.get_or_insert_with(|| {
                         format!(
-                            "nobody can tell whether the compare-and-set of line {} happened, since others wrote the same value",
+                            "cannot determine whether the compare-and-set on line {} took effect, \
+                             because other operations wrote the same value",
                             operation.invoke_line()
                         )
                     });

@@ -150,9 +150,9 @@ impl Level {
             (Isolation::Causal, Order::Free) => "transitive visibility".to_owned(),
             (Isolation::Causal, Order::Session) => title.to_owned(),
             (_, Order::Free) => title.to_owned(),
-            (_, Order::Session) => format!("{title} with sessions"),
+            (_, Order::Session) => format!("{title} with session order"),
             (Isolation::Serializable, Order::RealTime) => format!("strictly {title}"),
-            (_, Order::RealTime) => format!("{title} in real time"),
+            (_, Order::RealTime) => format!("{title} with real-time order"),
         }
     }
 }
@@ -187,13 +187,15 @@ impl UnknownLevel {
     fn of(typed: &str, name: &str) -> UnknownLevel {
         let why = match name {
             "read-your-writes" | "ryw" => {
-                "is not judged alone: `session-ra` is the weakest level that includes it"
+                "cannot be checked on its own; use `session-ra`, the weakest level that includes \
+                 it"
             }
             "monotonic-reads" | "monotonic-writes" | "writes-follow-reads" | "pram" => {
-                "is not judged alone: `causal` is the weakest level that includes it"
+                "cannot be checked on its own; use `causal`, the weakest level that includes it"
             }
             _ => {
-                "is not an isolation level; there are pl-1, pl-2, rc, ra, causal, prefix, si, rr and ser, each also with `session-` or `strong-` before it"
+                "is not an isolation level; use pl-1, pl-2, rc, ra, causal, prefix, si, rr or \
+                 ser, optionally with the prefix `session-` or `strong-`"
             }
         };
         UnknownLevel { name: typed.to_owned(), why }
@@ -265,7 +267,7 @@ mod tests {
         assert!("eventual".parse::<Level>().unwrap_err().to_string().contains("`eventual`"));
         for guarantee in ["read-your-writes", "Monotonic Reads", "writes_follow_reads"] {
             let error = guarantee.parse::<Level>().unwrap_err().to_string();
-            assert!(error.contains("is the weakest level that includes it"), "{error}");
+            assert!(error.contains(", the weakest level that includes it"), "{error}");
         }
     }
 

@@ -89,7 +89,7 @@ use crate::sorting::LightSort as _;
 const OPEN_KEYS_SHOWN: usize = 5;
 
 /// Why a level is undecided if the caller wanted no more answers.
-const STOPPED: &str = "judging was stopped before that";
+const STOPPED: &str = "the check was stopped before it finished";
 
 /// What judging may cost.
 #[derive(Clone, Copy)]
@@ -130,7 +130,8 @@ impl<'a> Options<'a> {
 /// out whose writes may have been read, or leaves the level undecided.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{value} was written to `{key}` by two transactions, so nobody can tell whose write was read"
+    "two transactions wrote {value} to `{key}`, so the checker cannot determine which write a \
+     read observed"
 )]
 pub struct Ambiguous {
     key: String,

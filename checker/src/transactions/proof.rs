@@ -100,17 +100,25 @@ pub(super) fn replay(all: &Transactions, proof: &LevelProof) -> Result<(Level, b
             let level = named(level)?;
             let is_sorted = transactions.is_sorted_by(|one, other| one < other);
             if !is_sorted || transactions.last().is_some_and(|last| *last as usize >= all.len()) {
-                return Err(NotProved("its transactions are not in order".to_owned()));
+                return Err(NotProved(
+                    "the proof's list of transactions is unsorted or out of range".to_owned(),
+                ));
             }
             let part = part(all, &Writers::of(all), transactions)
                 .map_err(|error| NotProved(error.to_string()))?;
             if transactions.len() > definition::MOST {
                 let many = transactions.len();
-                let open = || NotProved(format!("no cycle follows from its {many} transactions"));
+                let open = || {
+                    NotProved(format!(
+                        "the proof's {many} transactions do not form a dependency cycle"
+                    ))
+                };
                 return forced::has_cycle(&part, level).then_some((level, false)).ok_or_else(open);
             }
             if definition::holds(&part, level) {
-                return Err(NotProved(format!("some order of its transactions keeps {level}")));
+                return Err(NotProved(format!(
+                    "the proof's transactions have an order that satisfies {level}"
+                )));
             }
             Ok((level, false))
         }
@@ -163,7 +171,7 @@ impl<'r> Replay<'r> {
                 .ok_or_else(|| wrong(event.transaction, "does not exist"))?;
             for (side, is_it) in [event.reads, event.writes].into_iter().enumerate() {
                 if is_it && std::mem::replace(&mut place[side], number) != u32::MAX {
-                    return Err(wrong(event.transaction, "stands in the order twice"));
+                    return Err(wrong(event.transaction, "appears twice in the proof's order"));
                 }
             }
             events.push(event);
@@ -172,7 +180,7 @@ impl<'r> Replay<'r> {
             let is_ok = all.transactions[transaction as usize].outcome == Outcome::Ok;
             let is_whole = place[0] != u32::MAX && place[1] != u32::MAX && place[0] <= place[1];
             if (is_ok || *place != [u32::MAX; 2]) && !is_whole {
-                return Err(wrong(transaction, "is missing in the order"));
+                return Err(wrong(transaction, "is missing from the proof's order"));
             }
         }
         Ok(Replay { all, level, events, places })
@@ -197,7 +205,10 @@ impl<'r> Replay<'r> {
             }
             let recent = last.entry(session).or_default();
             if recent.before(self.all, place).any(|one| self.places[one as usize][1] > reads) {
-                return Err(wrong(place, "comes before an earlier one of its client"));
+                return Err(wrong(
+                    place,
+                    "is placed before an earlier transaction of the same client",
+                ));
             }
             recent.push(place);
         }
@@ -210,7 +221,10 @@ impl<'r> Replay<'r> {
             let transaction = &transactions[event.transaction as usize];
             let latest_ns = ended_ns.saturating_add(self.all.clock_error_ns);
             if event.reads && latest_ns < transaction.invoked_ns {
-                return Err(wrong(event.transaction, "comes before one that had ended"));
+                return Err(wrong(
+                    event.transaction,
+                    "is placed before a transaction that ended before it began",
+                ));
             }
             if event.writes {
                 ended_ns = ended_ns.min(transaction.returned_ns);
@@ -235,7 +249,12 @@ impl<'r> Replay<'r> {
                 match step {
                     Step::Append(value) | Step::Write(value) => own.push((key, value)),
                     _ if self.is_seen(key, step, held[key.0 as usize], &own) => {}
-                    _ => return Err(wrong(transaction, "reads what is not there")),
+                    _ => {
+                        return Err(wrong(
+                            transaction,
+                            "reads a value that the key does not hold at its position in the order",
+                        ));
+                    }
                 }
             }
             for packed in steps.iter().filter(|_| event.writes) {
@@ -255,7 +274,11 @@ impl<'r> Replay<'r> {
                 }
                 let is_snapshot = self.level.isolation == Isolation::SnapshotIsolation;
                 if is_snapshot && there.written > reads && there.written != number {
-                    return Err(wrong(transaction, "writes a key that changed since it began"));
+                    return Err(wrong(
+                        transaction,
+                        "writes a key that another transaction changed after its snapshot was \
+                         taken",
+                    ));
                 }
                 there.written = number;
             }
@@ -281,10 +304,13 @@ impl<'r> Replay<'r> {
     /// Below prefix consistency a read may be old. It must come from an earlier transaction, and
     /// miss none that the level shows.
     fn sight(&self) -> Result<(), NotProved> {
-        let facts =
-            Facts::of(self.all).map_err(|_| NotProved("a value was written twice".to_owned()))?;
+        let facts = Facts::of(self.all)
+            .map_err(|_| NotProved("the same value was written to a key twice".to_owned()))?;
         if facts.faults.weakest_refuted().is_some_and(|refuted| refuted <= self.level.isolation) {
-            return Err(NotProved("a read alone breaks the level".to_owned()));
+            return Err(NotProved(
+                "a read violates the isolation level regardless of the order of transactions"
+                    .to_owned(),
+            ));
         }
         let place = |transaction: u32| self.places[transaction as usize][0];
         let is_in_order = |first: u32, second: u32| place(first) < place(second);
@@ -293,7 +319,10 @@ impl<'r> Replay<'r> {
             let versions = facts.known(key).iter().chain(facts.loose(key).first());
             let writers: Vec<u32> = versions.filter_map(|&version| facts.writer(version)).collect();
             if !is_read && !writers.is_sorted_by(|one, other| is_in_order(*one, *other)) {
-                return Err(NotProved("writes stand in another order than reads show".to_owned()));
+                return Err(NotProved(
+                    "the proof orders writes differently from the order that reads observed"
+                        .to_owned(),
+                ));
             }
         }
         if self.level.isolation == Isolation::ReadUncommitted {
@@ -303,13 +332,19 @@ impl<'r> Replay<'r> {
             let mut writers =
                 facts.reads_of(reader).iter().filter_map(|read| facts.writer(read.version));
             if !writers.all(|writer| is_in_order(writer, reader)) {
-                return Err(wrong(reader, "reads from a later one"));
+                return Err(wrong(
+                    reader,
+                    "reads from a transaction that is later in the proof's order",
+                ));
             }
         }
         let seen = visible(&facts, self.level, &mut u64::MAX.clone()).unwrap_or_default();
         let is_kept = |forced: &super::edges::Forced| is_in_order(forced.first, forced.second);
         if !seen.missed.is_empty() || !seen.forced.iter().all(is_kept) {
-            return Err(NotProved("a reader misses what the level shows to it".to_owned()));
+            return Err(NotProved(
+                "a transaction misses a write that the isolation level requires it to see"
+                    .to_owned(),
+            ));
         }
         Ok(())
     }

@@ -14,7 +14,8 @@ use super::ruling::{Ruling, ruling};
 use super::writers::Writers;
 
 /// Why read uncommitted is undecided then.
-pub(super) const OPEN: &str = "an element was appended again after a failed append, so either of them may have been read; append each element once";
+pub(super) const OPEN: &str = "an element was appended again after a failed append, so a read may have observed either \
+     attempt; append each element only once";
 
 /// Transactions of which all orders are tried, many times for one witness.
 const TRIED_MAX: usize = 6;

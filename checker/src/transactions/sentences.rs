@@ -6,14 +6,16 @@ use super::words::{Common, Told, key_text, reads, value_text};
 
 pub(super) fn fault_name(fault: &Fault) -> &'static str {
     match fault {
-        Fault::NeverWritten { .. } => "a value that nobody wrote",
+        Fault::NeverWritten { .. } => "garbage read (a value that was never written)",
         Fault::Doubled { .. } => "duplicate element",
-        Fault::Disagree { .. } => "two orders of one list",
+        Fault::Disagree { .. } => "incompatible orders of one list",
+        // G0 needs two transactions.
+        Fault::Mixed { one, other, .. } if one == other => "mixed writes (reordered appends)",
         Fault::Mixed { .. } => "mixed writes (G0)",
         Fault::Undone { .. } => "aborted read (G1a)",
         Fault::Intermediate { .. } => "intermediate read (G1b)",
-        Fault::OwnMissed { .. } => "a transaction that misses its own write",
-        Fault::Future { .. } => "a read of the future",
+        Fault::OwnMissed { .. } => "internal inconsistency (a transaction misses its own write)",
+        Fault::Future { .. } => "future read (a transaction sees its own later write)",
         Fault::LostUpdate { .. } => "lost update",
     }
 }
@@ -29,45 +31,55 @@ impl Told<'_> {
             Fault::NeverWritten { reader, other, key: number, value: seen } => {
                 let read = self.read(reader, number, Some(seen));
                 format!(
-                    "{read}, and nobody wrote {} there{}",
+                    "{read}, but no transaction wrote {} to that key{}",
                     value(seen),
                     self.not_before(fault, other)
                 )
             }
             Fault::Doubled { reader, key: number, value: seen } => {
                 let (read, seen) = (self.read(reader, number, Some(seen)), value(seen));
-                format!("{read}; {seen} stands there more often than it was appended")
+                format!("{read}, which contains {seen} more often than it was appended")
             }
             Fault::Disagree { reader, key: number } => self.disagreement(reader, number),
             Fault::Mixed { reader, one, other, key: number, value: seen } => {
                 let read = self.read(reader, number, Some(seen));
                 if one == other {
-                    format!("{read}, and {} appended in another order", name(one))
+                    format!("{read}, but {} appended its elements in a different order", name(one))
                 } else {
                     let (one, other) = (name(one.min(other)), name(one.max(other)));
-                    format!("{read}, where the elements of {one} and {other} are mixed up")
+                    format!(
+                        "{read}, in which the appends of {one} and {other} are interleaved, so \
+                         neither transaction comes first"
+                    )
                 }
             }
             Fault::Undone { reader, writer, value: seen, .. } => format!(
-                "{} read {} in {key}, which {} wrote, and that one failed",
+                "{} read {} from {key}, but that value was written by {}, which aborted",
                 name(reader),
                 value(seen),
                 name(writer)
             ),
             Fault::Intermediate { reader, writer, value: seen, .. } => format!(
-                "{} read {} in {key}, but {} wrote {key} once more after it",
+                "{} read {} from {key}, but that was an intermediate state: {} wrote {key} again \
+                 before it committed",
                 name(reader),
                 value(seen),
                 name(writer)
             ),
             Fault::OwnMissed { reader, key: number } => self.own_missed(reader, number),
             Fault::Future { reader, value: seen, .. } => {
-                format!("{} read {} in {key} before it wrote it", name(reader), value(seen))
+                format!(
+                    "{} read {} from {key}, but only wrote that value later in the same \
+                     transaction",
+                    name(reader),
+                    value(seen)
+                )
             }
             Fault::LostUpdate { version, one, other, key: number } => {
                 let seen = self.seen(one, Common { key: number, version });
                 format!(
-                    "{} and {} both read {key}: {seen}, and both wrote {key}: one of the two writes is lost",
+                    "{} and {} both read {key} = {seen} and then both wrote {key}; neither saw \
+                     the other's write, so one update is lost",
                     name(one.min(other)),
                     name(one.max(other))
                 )
@@ -91,13 +103,16 @@ impl Told<'_> {
         let found = reads(part, other, part.key_name(key)).iter().position(differs);
         match found.and_then(|place| self.read_texts(other, key).into_iter().nth(place)) {
             Some(seen) => {
-                let who = if other == reader { "it".to_owned() } else { format!("T{}", other + 1) };
+                let also = if other == reader { " also" } else { "" };
+                let who = format!("T{}{also}", other + 1);
                 format!(
-                    "; it was not there before, since {who} read {}: {seen}",
+                    "; it cannot be an initial value, because {who} read {} = {seen}",
                     key_text(part, key)
                 )
             }
-            None => format!("; it was not there before, since T{} appended first", other + 1),
+            None => {
+                format!("; it cannot be an initial value, because T{} appended first", other + 1)
+            }
         }
     }
 
@@ -118,14 +133,17 @@ impl Told<'_> {
                     let text = |place: u32, nth: usize| {
                         let seen = self.read_texts(place, key).into_iter().nth(nth);
                         let key = key_text(part, key);
-                        format!("T{} read {key}: {}", place + 1, seen.unwrap_or_default())
+                        format!("T{} read {key} = {}", place + 1, seen.unwrap_or_default())
                     };
                     let (one, two) = (text(reader, mine), text(other, nth));
-                    return format!("{one}, and {two}: no order of the appends gives both");
+                    return format!(
+                        "{one}, but {two}; neither list is a prefix of the other, so no order of \
+                         the appends explains both reads"
+                    );
                 }
             }
         }
-        format!("{}, and no order of the appends gives that", self.read(reader, key, None))
+        format!("{}, but no order of the appends produces that list", self.read(reader, key, None))
     }
 
     /// What a transaction had written, and what it read then.
@@ -150,6 +168,10 @@ impl Told<'_> {
         let wrote = own.last().map_or_else(String::new, |&value| value_text(part, value));
         let seen = self.read_texts(reader, key).into_iter().nth(n_reads).unwrap_or_default();
         let key = key_text(part, key);
-        format!("T{} wrote {wrote} to {key}, and then read {key}: {seen}", reader + 1)
+        format!(
+            "T{} wrote {wrote} to {key}, but then read {key} = {seen}, which does not reflect its \
+             own writes",
+            reader + 1
+        )
     }
 }

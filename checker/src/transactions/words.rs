@@ -77,14 +77,15 @@ impl Violation {
                     .map(|arrow| (arrow.from as usize, arrow.to as usize, told.arrow(*arrow)))
                     .collect();
                 let text = |(from, to, why): &(usize, usize, String)| {
-                    format!("T{} is before T{}: {why}", from + 1, to + 1)
+                    format!("T{} must precede T{}: {why}", from + 1, to + 1)
                 };
                 (circle_name(circle), arrows.iter().map(text).collect(), arrows)
             }
             Proof::NoOrder => {
                 let many = part.len();
                 let text = format!(
-                    "all orders of these {many} transactions were tried; in each, one of them reads what it cannot"
+                    "every order of these {many} transactions was tried, and in each one some \
+                     transaction reads a value that the isolation level does not allow it to see"
                 );
                 ("no possible order", vec![text], Vec::new())
             }
@@ -114,7 +115,7 @@ impl Violation {
             let Transaction { process, invoked_ns, returned_ns, outcome, .. } = shown.transaction;
             let end = match (outcome, returned_ns) {
                 (Outcome::Fail, _) => "failed".to_owned(),
-                (_, u64::MAX) => "its end is unknown".to_owned(),
+                (_, u64::MAX) => "to an unknown time".to_owned(),
                 (_, time) => format!("to {}", with_digits(time, digits)),
             };
             format!(
@@ -266,7 +267,7 @@ impl Told<'_> {
         let found = reads(part, reader, part.key_name(key)).iter().position(has);
         let texts = self.read_texts(reader, key);
         let seen = texts.into_iter().nth(found.unwrap_or(0)).unwrap_or_default();
-        format!("T{} read {}: {seen}", reader + 1, key_text(part, key))
+        format!("T{} read {} = {seen}", reader + 1, key_text(part, key))
     }
 }
 
@@ -288,7 +289,9 @@ fn keys_of(facts: &Facts<'_>, proof: &Proof) -> Vec<Key> {
     }
 }
 
-/// What a circle is called, with the name that the literature uses.
+/// What a circle is called, with the name that the literature uses. Adya's names cover dependencies
+/// through data only, so a cycle that needs session or real-time order gets Elle's suffix. Histories
+/// have no predicate reads, so every G2 is a G2-item.
 fn circle_name(circle: &[Arrow]) -> &'static str {
     let whys: Vec<Why> = circle.iter().map(|arrow| arrow.why).collect();
     let n_missed = whys.iter().filter(|why| **why == Why::Missed).count();
@@ -297,16 +300,35 @@ fn circle_name(circle: &[Arrow]) -> &'static str {
         .iter()
         .zip(whys.iter().cycle().skip(1))
         .any(|pair| pair == (&Why::Missed, &Why::Missed));
+    let by_order = |[plain, session, real_time]: [&'static str; 3]| match (
+        has(Why::Time),
+        has(Why::Session),
+    ) {
+        (true, _) => real_time,
+        (false, true) => session,
+        (false, false) => plain,
+    };
+    macro_rules! named {
+        ($words:literal, $name:literal) => {
+            by_order([
+                concat!($words, " (", $name, ")"),
+                concat!($words, " (", $name, "-process)"),
+                concat!($words, " (", $name, "-realtime)"),
+            ])
+        };
+    }
     match n_missed {
         0 if has(Why::Seen) && (has(Why::Session) || has(Why::Time)) => "stale read",
         0 if has(Why::Seen) => "reads in two orders",
-        0 if has(Why::Read) => "circular reads (G1c)",
-        0 => "writes in two orders (G0)",
-        1 if whys.len() == 2 && has(Why::Session) => "a client that misses its own past",
-        1 if whys.len() == 2 && has(Why::Time) => "stale read",
-        1 => "read skew (G-single)",
-        _ if next_to_each_other => "write skew (G2)",
-        _ => "long fork (G-nonadjacent)",
+        0 if has(Why::Read) => named!("circular reads", "G1c"),
+        0 => named!("writes in two orders", "G0"),
+        1 if whys.len() == 2 && has(Why::Session) => {
+            "a client misses its own past write (G-single-process)"
+        }
+        1 if whys.len() == 2 && has(Why::Time) => "stale read (G-single-realtime)",
+        1 => named!("read skew", "G-single"),
+        _ if next_to_each_other => named!("write skew", "G2-item"),
+        _ => named!("long fork", "G-nonadjacent"),
     }
 }
 
@@ -359,28 +381,38 @@ impl Told<'_> {
         let (from, to) = (format!("T{}", arrow.from + 1), format!("T{}", arrow.to + 1));
         let found = common(facts, arrow);
         match (arrow.why, found) {
-            (Why::Session, _) => format!("the same client asked for {from} first"),
-            (Why::Time, _) => format!("{from} ended before {to} began"),
+            (Why::Session, _) => format!("the same client ran {from} before {to} (session order)"),
+            (Why::Time, _) => format!("{from} finished before {to} began (real-time order)"),
             (Why::Read, Some(found)) => {
                 let key = key_text(all, found.key);
-                format!("{to} read {key}: {}, which {from} wrote", self.seen(arrow.to, found))
+                format!(
+                    "{to} read {key} = {}, so it saw {from}'s write (wr dependency)",
+                    self.seen(arrow.to, found)
+                )
             }
             (Why::Missed, Some(found)) => {
                 let key = key_text(all, found.key);
                 format!(
-                    "{from} read {key}: {}, without what {to} wrote there",
+                    "{from} read {key} = {}, so it did not see {to}'s write to {key} (rw \
+                     anti-dependency)",
                     self.seen(arrow.from, found)
                 )
             }
             (Why::Overwrite, Some(Common { key, .. })) => {
                 let key = key_text(all, key);
-                format!("both wrote {key}, and reads show {from}'s write first")
+                format!(
+                    "both wrote {key}, and reads show that {from}'s write came first (ww \
+                     dependency)"
+                )
             }
             (Why::Seen, Some(Common { key, .. })) => {
                 let key = key_text(all, key);
-                format!("both wrote {key}, and a reader who had seen {from} read {key} from {to}")
+                format!(
+                    "both wrote {key}, and a transaction that had already observed {from} read \
+                     {to}'s value of {key} (inferred ww dependency)"
+                )
             }
-            _ => format!("{to} follows from {from}"),
+            _ => format!("{to} depends on {from}"),
         }
     }
 }
@@ -402,7 +434,8 @@ pub(super) fn of_levels(starts: &[Vec<Violation>], levels: &[Level]) -> Vec<Viol
             return Some(first);
         }
         let text = format!(
-            "whichever of the values the registers held at first, no order of these {} transactions is right",
+            "no order of these {} transactions satisfies the isolation level, regardless of the \
+             registers' initial values",
             transactions.len()
         );
         Some(Violation {
@@ -416,4 +449,32 @@ pub(super) fn of_levels(starts: &[Vec<Violation>], levels: &[Level]) -> Vec<Viol
         })
     };
     levels.iter().filter_map(of_level).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Why::{Missed, Overwrite, Read, Session, Time};
+    use super::*;
+
+    #[test]
+    fn a_cycle_has_the_standard_name_for_its_edges() {
+        let cases: [(&[Why], &str); 11] = [
+            (&[Overwrite, Overwrite], "writes in two orders (G0)"),
+            (&[Overwrite, Time], "writes in two orders (G0-realtime)"),
+            (&[Read, Overwrite], "circular reads (G1c)"),
+            (&[Read, Session], "circular reads (G1c-process)"),
+            (&[Read, Missed], "read skew (G-single)"),
+            (&[Session, Time, Missed], "read skew (G-single-realtime)"),
+            (&[Session, Missed], "a client misses its own past write (G-single-process)"),
+            (&[Time, Missed], "stale read (G-single-realtime)"),
+            (&[Missed, Missed], "write skew (G2-item)"),
+            (&[Missed, Read, Missed], "write skew (G2-item)"),
+            (&[Read, Missed, Read, Missed], "long fork (G-nonadjacent)"),
+        ];
+        for (whys, name) in cases {
+            let arrow = |(from, &why)| Arrow { from, to: (from + 1) % whys.len() as u32, why };
+            let cycle: Vec<Arrow> = (0..).zip(whys).map(arrow).collect();
+            assert_eq!(circle_name(&cycle), name);
+        }
+    }
 }

@@ -17,7 +17,7 @@ use crate::transactions::from_history::ended;
 const READS: [&str; 8] =
     ["rp", "scan", "range", "count", "read-all", "read-range", "read-predicate", "predicate-read"];
 
-const UNKNOWN: &str = "is unknown";
+const UNKNOWN: &str = "is not supported";
 
 /// The transactions of a history. `written` names the keys that are registers.
 pub(in crate::transactions) fn of_history(
@@ -124,14 +124,14 @@ impl Reading<'_> {
     fn doubt(&self, asked: [&str; 3], answered: [&str; 3]) -> Option<&'static str> {
         match Part::of(answered[0])? {
             Part::Delete if asked[2] != "null" => {
-                Some("names a value, which may be all that it takes away")
+                Some("specifies a value, and may delete only that value")
             }
-            Part::Delete if matches!(answered[2], "false" | "0") => Some("may have been refused"),
+            Part::Delete if matches!(answered[2], "false" | "0") => Some("may have been rejected"),
             Part::Delete if self.grown.contains(answered[1]) => {
-                Some("may leave nothing, or the value of `--init`")
+                Some("may either leave the key empty or reset it to the `--init` value")
             }
             _ if asked[2] != REAL_NULL && is_answered_otherwise(asked, answered) => {
-                Some("was answered with another value than it was to write")
+                Some("returned a different value from the one it was asked to write")
             }
             _ => None,
         }

@@ -39,7 +39,8 @@ const PARTS_STEPS: u64 = 40_000_000;
 const ORDER_TRIES: u64 = 200_000;
 
 /// Why levels are open if lists showed what nobody appended.
-const FILLED: &str = "a list held an element that nobody appended, and may have held it before; `--init nil` says that it was empty";
+const FILLED: &str = "a list contained an element that no transaction appended, which may have been there before \
+     the history began; if lists started empty, pass `--init nil`";
 
 /// What is known of the levels.
 pub(in crate::transactions) struct Opened {
@@ -331,9 +332,10 @@ impl<'j> Judge<'j> {
             transaction: self.all.transactions[place as usize],
         };
         let text = match places.len() {
-            1 => "it reads what nobody can have left".to_owned(),
+            1 => "T1 read a value that no order of the writes can produce".to_owned(),
             many => format!(
-                "whichever of the writes each read saw, no order of these {many} transactions is right"
+                "no order of these {many} transactions satisfies the isolation level, regardless \
+                 of which write each read observed"
             ),
         };
         Violation {
@@ -394,16 +396,18 @@ fn reasons(all: &Transactions, script: &Script) -> Vec<String> {
     let mut reasons: Vec<String> = Vec::new();
     for step in script.unjudged.iter().take(3) {
         let what = match step.key {
-            _ if step.only_reads => "what it read is not judged".to_owned(),
-            Some(key) => format!("key `{}` is not judged", plain(all.key_name(key))),
+            _ if step.only_reads => "its result is not checked".to_owned(),
+            Some(key) => format!("key `{}` is not checked", plain(all.key_name(key))),
             None => "it may have changed any key".to_owned(),
         };
         let Unjudged { name, line, why, .. } = step;
-        reasons.push(format!("the step `{name}` in line {line} {why}, so {what}"));
+        reasons.push(format!("the step `{name}` on line {line} {why}, so {what}"));
     }
     if let Some((line, number)) = script.unsure_addition(all) {
         reasons.push(format!(
-            "in line {line} the answer {number} of an increment may be its step or a count, with `--model plain-counter`, or its result, with `--model counter`"
+            "the increment on line {line} returned {number}, which is ambiguous: use `--model \
+             counter` if that is the counter's resulting value, or `--model plain-counter` if it \
+             is the amount added or a count"
         ));
     }
     if begins_with_elements(all, script) {
@@ -411,7 +415,8 @@ fn reasons(all: &Transactions, script: &Script) -> Vec<String> {
     }
     if reasons.is_empty() {
         reasons.push(
-            "several transactions may have written what was read; write each value once to each key"
+            "some values that were read may have been written by more than one transaction; write \
+             each value only once to each key"
                 .to_owned(),
         );
     }

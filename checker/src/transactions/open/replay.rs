@@ -33,7 +33,7 @@ pub(in crate::transactions) fn holds(
     order: &[u32],
 ) -> Result<(), String> {
     if !script.unjudged.is_empty() {
-        return Err("a step is unknown".to_owned());
+        return Err("a transaction contains an unsupported step".to_owned());
     }
     let events = events(all, level, order)?;
     if level.isolation >= Isolation::Prefix {
@@ -41,11 +41,17 @@ pub(in crate::transactions) fn holds(
         return states(all, script, level, &events);
     }
     if !can_replay(level, order) {
-        return Err(format!("{} transactions are too many for this level", order.len()));
+        return Err(format!(
+            "{} transactions are too many to verify at this isolation level",
+            order.len()
+        ));
     }
     match definition::keeps(all, script, level, order) {
         true => Ok(()),
-        false => Err("a transaction reads what it cannot".to_owned()),
+        false => {
+            Err("a transaction reads a value that the isolation level does not allow it to see"
+                .to_owned())
+        }
     }
 }
 
@@ -85,14 +91,14 @@ fn events(all: &Transactions, level: Level, order: &[u32]) -> Result<Vec<Event>,
             {
                 (*has_read, *has_written) = (true, writes);
             }
-            _ => return Err(wrong(transaction, "cannot stand in the order")),
+            _ => return Err(wrong(transaction, "must not appear in the proof's order")),
         }
         events.push(event);
     }
     for (place, [has_read, has_written]) in (0..).zip(done) {
         let is_ok = all.transactions[place as usize].outcome == Outcome::Ok;
         if has_read != has_written || is_ok && !has_written {
-            return Err(wrong(place, "is missing in the order"));
+            return Err(wrong(place, "is missing from the proof's order"));
         }
     }
     Ok(events)
@@ -111,10 +117,16 @@ fn outer_order(all: &Transactions, level: Level, events: &[Event]) -> Result<(),
         if reads {
             let is_late = ended_ns.saturating_add(all.clock_error_ns) < one.invoked_ns;
             if level.order == Order::RealTime && is_late {
-                return Err(wrong(transaction, "comes before one that had ended"));
+                return Err(wrong(
+                    transaction,
+                    "is placed before a transaction that ended before it began",
+                ));
             }
             if first.get(&session).is_some_and(|&first| did_before(all, first, transaction)) {
-                return Err(wrong(transaction, "comes before an earlier one of its client"));
+                return Err(wrong(
+                    transaction,
+                    "is placed before an earlier transaction of the same client",
+                ));
             }
         }
         if writes {
@@ -151,9 +163,14 @@ fn states(
             for (key, act) in steps {
                 let there = own.get(key).unwrap_or(&held[key.0 as usize]);
                 let after = script.after(there, act);
-                let after = after.ok_or_else(|| wrong(transaction, "does what it cannot"))?;
+                let after = after.ok_or_else(|| {
+                    wrong(transaction, "has a step that is impossible at its position in the order")
+                })?;
                 if script.seen(act).is_some_and(|seen| seen != after) {
-                    return Err(wrong(transaction, "reads what is not there"));
+                    return Err(wrong(
+                        transaction,
+                        "reads a value that the key does not hold at its position in the order",
+                    ));
                 }
                 if act.changes() {
                     own.insert(*key, after);
@@ -167,10 +184,15 @@ fn states(
                 && changed[there] > began[transaction as usize]
                 && changed[there] != number
             {
-                return Err(wrong(transaction, "writes a key that changed since it began"));
+                return Err(wrong(
+                    transaction,
+                    "writes a key that another transaction changed after its snapshot was taken",
+                ));
             }
             let after = script.after(&held[there], act);
-            held[there] = after.ok_or_else(|| wrong(transaction, "does what it cannot"))?;
+            held[there] = after.ok_or_else(|| {
+                wrong(transaction, "has a step that is impossible at its position in the order")
+            })?;
             changed[there] = number;
         }
     }
@@ -189,16 +211,25 @@ pub(in crate::transactions) fn broken(
 ) -> Result<(), String> {
     let is_in_order = places.is_sorted_by(|one, other| one < other);
     if !is_in_order || places.last().is_none_or(|last| *last as usize >= all.len()) {
-        return Err("its transactions are not in order".to_owned());
+        return Err(
+            "the proof's list of transactions is empty, unsorted or out of range".to_owned()
+        );
     }
     let part = alone(all, script, level, places);
-    let Some((part, steps)) = part else { return Err("its transactions do not fit".to_owned()) };
+    let Some((part, steps)) = part else {
+        return Err(
+            "the proof's transactions cannot be checked separately from the rest of the history"
+                .to_owned(),
+        );
+    };
     match definition::holds(&part, &steps, level, &mut Effort::of(TRIED_MAX, None)) {
         Some(false) => Ok(()),
-        Some(true) => Err(format!("some order of its transactions keeps {level}")),
+        Some(true) => Err(format!("the proof's transactions have an order that satisfies {level}")),
         None => {
             let many = places.len();
-            Err(format!("{many} transactions have too many orders to try them all"))
+            Err(format!(
+                "the proof's {many} transactions have too many possible orders to try them all"
+            ))
         }
     }
 }

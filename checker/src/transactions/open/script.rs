@@ -335,7 +335,7 @@ impl Words<'_> {
             Act::Delete => format!("delete {key}"),
             Act::Append(value) => format!("append {} to {key}", self.value(*value)),
             Act::Add(Addition { step, result, .. }) => {
-                let result = result.map(|result| format!(", which gave {result}"));
+                let result = result.map(|result| format!(", returning {result}"));
                 format!("add {step} to {key}{}", result.unwrap_or_default())
             }
         }

@@ -51,7 +51,8 @@ impl<'s> Unsteady<'s> {
         let words = Words { all, script };
         let [first, second] = seen.map(|held| words.held(held));
         let because = format!(
-            "it read `{}` twice and saw {first}, then {second}, but did not change it between",
+            "T1 read `{}` twice and got {first}, then {second}, although it did not write that \
+             key in between",
             plain(all.key_name(key))
         );
         let shown = Shown {

@@ -255,7 +255,7 @@ impl Making<'_> {
             self.builder.write(key, value);
         }
         for key in missed {
-            let value = self.builder.another_value("something else");
+            let value = self.builder.another_value("another value");
             self.builder.read(key, Seen::Value(value));
         }
         let is_unsure = may_be_seen && !followed;

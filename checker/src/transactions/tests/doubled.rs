@@ -27,7 +27,7 @@ fn an_element_that_stands_twice_has_a_name_wherever_it_stands() {
                 assert_eq!(found.anomaly, "duplicate element", "{reads:?}");
                 assert_eq!(found.level.to_string(), "pl-1", "{reads:?}");
                 assert_eq!(found.transactions.len(), 2, "{reads:?}: {found:?}");
-                let told = format!("read x: [{}]; ", list.replace(',', " "));
+                let told = format!("read x = [{}], which contains ", list.replace(',', " "));
                 assert!(found.because[0].contains(&told), "{:?}", found.because);
             }
         }
@@ -44,7 +44,10 @@ fn both_places_of_a_long_list_are_shown() {
     lines.push("1 200-201 ok: r x 1,2,3,4,5,6,7,2,8,9");
     let levels = Levels::of(&history(&lines), &Options::default()).expect("values are unique");
     let because = &levels.violations[0].because[0];
-    assert_eq!(because, "T2 read x: [… 2 … 2 8 9]; 2 stands there more often than it was appended");
+    assert_eq!(
+        because,
+        "T2 read x = [… 2 … 2 8 9], which contains 2 more often than it was appended"
+    );
 }
 
 /// The append failed, took effect all the same, and was done once more.

@@ -83,7 +83,7 @@ fn an_unknown_step_leaves_its_key_open_and_nothing_else() {
     ];
     let open = levels(&lines);
     assert_eq!(open.holds("pl-2".parse().expect("a level")), None);
-    assert!(open.open_because[0].contains("`frob` in line 2"), "{:?}", open.open_because);
+    assert!(open.open_because[0].contains("`frob` on line 2"), "{:?}", open.open_because);
     let stale = [&lines[..2], &[r#"0 5-6 ok [["r","x",7],["r","y",null]]"#]].concat();
     assert_eq!(holds(&stale, "strong-ser"), Some(false));
 }
@@ -145,7 +145,7 @@ fn a_key_that_shows_two_values_breaks_read_atomic_whoever_wrote_them() {
     }
     let violation = &twice.violations[0];
     assert_eq!((violation.anomaly, violation.transactions.len()), ("non-repeatable read (P2)", 1));
-    assert!(violation.because[0].contains("saw 1, then 2"), "{:?}", violation.because);
+    assert!(violation.because[0].contains("got 1, then 2"), "{:?}", violation.because);
     assert!(violation.history.contains(r#"["r","x",1],["r","x",2]"#), "{}", violation.history);
     // What it changed itself, or may have changed, is another thing.
     for (between, expected) in [(r#"["w","x",2]"#, Some(true)), (r#"["frob","x",2]"#, None)] {
