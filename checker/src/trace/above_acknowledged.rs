@@ -41,7 +41,8 @@ pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
         if let Some((_, newer, answer)) = newest.filter(|(_, newer, _)| *newer >= version) {
             breaches.add(sight, move || {
                 let message = format!(
-                    "a put of key `{key}` got version {version}, although {newer} had been acknowledged before it began"
+                    "a put of key `{key}` was assigned version {version}, although version \
+                     {newer} had already been acknowledged before the put began"
                 );
                 (message, vec![scene.tell(answer), scene.tell(sight)])
             });

@@ -33,7 +33,7 @@ fn check_put<'a>(
     let w = sight.settings().w;
     let Some(version) = &done.version else {
         breaches.add(sight, move || {
-            let message = format!("a put of key `{}` was answered ok without a version", done.key);
+            let message = format!("a put of key `{}` was acknowledged without a version", done.key);
             (message, vec![scene.tell(sight)])
         });
         return;
@@ -42,8 +42,8 @@ fn check_put<'a>(
     if n_durable < w {
         breaches.add(sight, move || {
             let message = format!(
-                "a put of key `{}` was answered ok with W={w}, but version {version} was durable on {n_durable} of the replicas that \
-                 acknowledged it",
+                "a put of key `{}` succeeded with W={w}, but version {version} was durable on \
+                 only {n_durable} of the replicas that acknowledged it",
                 done.key
             );
             (message, unbacked(scene, sight, done, version))
@@ -83,8 +83,10 @@ pub(super) fn unbacked(
             trace.events.iter().find(is_late).map(|event| Sight { trace, event })
         });
         lines.push(match late {
-            Some(late) => format!("only later: {}", scene.tell(late)),
-            None => format!("{node} has no durable event of this version or a newer one"),
+            Some(late) => format!("durable too late: {}", scene.tell(late)),
+            None => format!(
+                "the trace of {node} never shows this version or a newer one becoming durable"
+            ),
         });
     }
     lines
@@ -114,7 +116,8 @@ fn check_homes<'a>(scene: &'a Scene<'a>, breaches: &mut Breaches<'a>) {
         if holders.len() as u64 > n {
             breaches.add(*last, move || {
                 let message = format!(
-                    "key `{key}` is durable on {} nodes, but has only N={n} home replicas",
+                    "key `{key}` is stored on {} nodes, but should be on only its N={n} home \
+                     replicas",
                     holders.len()
                 );
                 (message, holders.iter().map(|sight| scene.tell(*sight)).collect())

@@ -48,7 +48,8 @@ fn tell<'a>(
 ) {
     breaches.add(sight, move || {
         let message = format!(
-            "{} holds version {version} of key `{key}`, which {} never made for a client",
+            "{} holds version {version} of key `{key}`, but {} never created that version for a \
+             client request",
             sight.trace.node, version.node
         );
         let same = scene.sights().find(|other| {

@@ -34,8 +34,7 @@ impl<'a> Breaches<'a> {
     pub(super) fn violation(self, rule: &'static str) -> Option<Violation> {
         let (message, mut evidence) = (self.first?.tell)();
         if self.n_all > 1 {
-            evidence
-                .push(format!("the rule is broken {} times in all; this is the first", self.n_all));
+            evidence.push(format!("this is the first of {} violations of this rule", self.n_all));
         }
         Some(Violation {
             rule,

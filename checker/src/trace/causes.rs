@@ -31,7 +31,10 @@ pub(super) fn check<'a>(scene: &'a Scene<'a>, breaches: &mut Breaches<'a>) {
             .find(|(_, seen)| !covers(vector, seen));
         if let Some((seen, _)) = forgotten.copied() {
             breaches.add(sight, move || {
-                let message = format!("a write of key `{key}` counts another one, but not everything that one had seen");
+                let message = format!(
+                    "the version vector of a write to key `{key}` includes an earlier write, but \
+                     omits writes that the earlier write had seen"
+                );
                 (message, vec![scene.tell(seen), scene.tell(sight)])
             });
         }

@@ -39,7 +39,9 @@ pub(super) fn check<'a>(scene: &'a Scene<'a>, conditions: &Conditions) -> Breach
             breaches.add(behind.first_told, move || {
                 let node = &behind.first_told.trace.node;
                 let message = format!(
-                    "{node} still holds version {} of key `{key}` at the end, although nothing was written or cut for long and others hold {newest}",
+                    "replicas did not converge: after a long period without writes or partitions, \
+                     {node} still holds version {} of key `{key}`, while other replicas hold \
+                     {newest}",
                     behind.newest
                 );
                 (message, vec![scene.tell(ahead.first_told), scene.tell(behind.first_told)])

@@ -22,7 +22,8 @@ pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
         if let Some(&answer) = failed.get(&(key, version)) {
             breaches.add(sight, move || {
                 let message = format!(
-                    "a put of key `{key}` was answered failed, but its version {version} is durable on {}",
+                    "a put of key `{key}` was reported as failed, but its version {version} is \
+                     durable on {}",
                     sight.trace.node
                 );
                 (message, vec![scene.tell(answer), scene.tell(sight)])

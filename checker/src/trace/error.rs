@@ -35,10 +35,10 @@ pub enum TraceErrorKind {
         limit: usize,
     },
     /// Not the JSON of an event.
-    #[error("this is not an event of a trace: {0}")]
+    #[error("the line is not a valid trace event: {0}")]
     Json(String),
     /// A line of another node.
-    #[error("the event is of node `{found}`")]
+    #[error("the event belongs to another node, `{found}`")]
     OtherNode {
         /// Whose it is.
         found: String,
@@ -50,13 +50,13 @@ pub enum TraceErrorKind {
         op: String,
     },
     /// A life that does not begin with its first event, `start` or `raft_start`.
-    #[error("incarnation {incarnation} does not begin with its `start`")]
+    #[error("incarnation {incarnation} does not begin with a `start` event")]
     NoStart {
         /// The life.
         incarnation: u64,
     },
     /// A life that is not newer than the one before.
-    #[error("incarnation {found} follows incarnation {before}")]
+    #[error("incarnations are out of sequence: {found} follows {before}")]
     OldIncarnation {
         /// What the line says.
         found: u64,
@@ -64,7 +64,7 @@ pub enum TraceErrorKind {
         before: u64,
     },
     /// Events are missing or doubled.
-    #[error("event {found} follows event {before}; lines are missing or repeated")]
+    #[error("event {found} follows event {before}; lines are missing or duplicated")]
     Gap {
         /// The line's number.
         found: u64,

@@ -73,7 +73,10 @@ fn check_get<'a>(
     let meets = replies.iter().any(|reply| done.acks.contains(&reply.node));
     if !meets {
         breaches.add(get, move || {
-            let message = format!("a get of key `{key}` was decided by replies of nodes none of which acknowledged the last put before it");
+            let message = format!(
+                "read and write quorums did not intersect: none of the nodes that replied to a \
+                 get of key `{key}` had acknowledged the last put before that get"
+            );
             (message, vec![scene.tell(put), scene.tell(get)])
         });
     }

@@ -83,13 +83,14 @@ fn add_loss<'a>(
     breaches.add(sight, move || {
         let (version, held) = held;
         let message = format!(
-            "{} lost key `{key}` in a restart: it held version {version} before",
+            "{} lost key `{key}` in a restart; it held version {version} before the restart",
             trace.node
         );
         let is_start = |other: &&Event| other.life == event.life && other.what == What::Start;
         let start = trace.events.iter().find(is_start).map(|event| Sight { trace, event });
-        let start =
-            start.map(|start| format!("{}; its log had nothing of this key", scene.tell(start)));
+        let start = start.map(|start| {
+            format!("{}; the node's log had no record of this key", scene.tell(start))
+        });
         let held = scene.tell(Sight { trace, event: held });
         (message, [held].into_iter().chain(start).collect())
     });
@@ -107,7 +108,7 @@ fn check_put<'a>(
     {
         breaches.add(sight, move || {
             let message = format!(
-                "{} went back from version {before} to {version} of key `{key}`",
+                "{} regressed from version {before} to version {version} of key `{key}`",
                 sight.trace.node
             );
             let held = Sight { event: held, ..sight };

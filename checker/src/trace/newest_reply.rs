@@ -70,14 +70,15 @@ fn check_replies<'a>(
             && !scene.holdings.shows(node, key, version, sight.event.lamport)
         {
             breaches.add(sight, move || {
-                let message = format!("{node} showed version {version} of key `{key}` before it was durable there");
+                let message = format!("{node} returned version {version} of key `{key}` before that version was \
+                     durable on the node");
                 let put = |shown: &Sight<'_>| {
                     let of = (&shown.trace.node, &shown.event.what);
                     matches!(of, (at, What::Put { key: put, version: held, .. }) if at == node && put == key && held == version)
                 };
                 let held = scene.sights().find(put).map_or_else(
-                    || format!("{node} has no durable event of it"),
-                    |put| format!("only later: {}", scene.tell(put)),
+                    || format!("the trace of {node} never shows this version becoming durable"),
+                    |put| format!("durable too late: {}", scene.tell(put)),
                 );
                 (message, vec![scene.tell(sight), held])
             });
@@ -107,15 +108,21 @@ fn check_answer<'a>(
         breaches.add(answer, move || {
             let nodes = if n_replies == 1 { "node" } else { "nodes" };
             let message = format!(
-                "a get of key `{key}` was answered after replies of {n_replies} {nodes}, with R={r}"
+                "a get of key `{key}` completed with replies from only {n_replies} {nodes}, \
+                 although R={r}"
             );
             (message, tell_both())
         });
     } else if done.version.as_ref() != newest {
         breaches.add(answer, move || {
-            let word = |version: Option<_>| version.map_or_else(|| "nothing".into(), |version| format!("version {version}"));
+            let word = |version: Option<_>| {
+                version.map_or_else(|| "nothing".into(), |version| format!("version {version}"))
+            };
             let (returned, newest) = (word(done.version.as_ref()), word(newest));
-            let message = format!("a get of key `{key}` returned {returned}, but the newest of its replies is {newest}");
+            let message = format!(
+                "a get of key `{key}` returned {returned}, but the newest version in the \
+                 replicas' replies was {newest}"
+            );
             (message, tell_both())
         });
     } else if let (Some(get), Some(newest)) = (get, newest) {
@@ -141,8 +148,9 @@ fn check_write_back<'a>(
     if n_durable < settings.w {
         breaches.add(answer, move || {
             let message = format!(
-                "a get of key `{}` returned version {newest}, which {n_holders} of its {} replies had, before it was durable on W={} \
-                 replicas by a write-back; {n_durable} had it",
+                "a get of key `{}` returned version {newest}, found in {n_holders} of its {} \
+                 replies, before a write-back had made that version durable on W={} replicas; it \
+                 was durable on {n_durable}",
                 done.key,
                 n_nodes(get.replies.iter()),
                 settings.w

@@ -19,7 +19,10 @@ pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
         let (expected, seen) = *first.entry((key, version)).or_insert((value, sight));
         if expected != value {
             breaches.add(sight, move || {
-                let message = format!("version {version} of key `{key}` stands for two values, `{expected}` and `{value}`");
+                let message = format!(
+                    "version {version} of key `{key}` has two different values, `{expected}` and \
+                     `{value}`"
+                );
                 (message, vec![scene.tell(seen), scene.tell(sight)])
             });
         }

@@ -45,7 +45,8 @@ fn check_node<'a>(scene: &'a Scene<'a>, trace: &'a NodeTrace, breaches: &mut Bre
         if (first_key, first) != (key, version) {
             breaches.add(sight, move || {
                 let message = format!(
-                    "a put has two versions: {first} of key `{first_key}` and {version} of key `{key}`"
+                    "one put has two different versions: {first} of key `{first_key}` and \
+                     {version} of key `{key}`"
                 );
                 (message, vec![scene.tell(at), scene.tell(sight)])
             });

@@ -56,7 +56,9 @@ pub(super) fn check_node<'a>(
                     let (reap, tombstone) = (Sight { trace, event: gone.event }, gone.version);
                     breaches.add(sight, move || {
                         let message = format!(
-                            "{} took version {version} of key `{key}`, which the tombstone {tombstone} had replaced before it went",
+                            "a deleted value came back: {} accepted version {version} of key \
+                             `{key}` after the tombstone {tombstone}, which superseded that \
+                             version, had been garbage-collected",
                             trace.node
                         );
                         (message, vec![scene.tell(reap), scene.tell(sight)])

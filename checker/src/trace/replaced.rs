@@ -61,7 +61,8 @@ fn take<'a>(
     if let Some((newer, _, event)) = replaced_by {
         breaches.add(sight, move || {
             let message = format!(
-                "{} took version {version}, although it held {newer}, which had replaced it",
+                "{} accepted version {version}, although it already held {newer}, which \
+                 supersedes that version",
                 sight.trace.node
             );
             let held = Sight { event, ..sight };
@@ -88,7 +89,10 @@ fn check_found<'a>(
         if let Some((version, _, event)) = lost {
             breaches.add(sight, move || {
                 let node = &sight.trace.node;
-                let message = format!("{node} lost version {version} of key `{key}` in a restart, and found nothing that replaced it");
+                let message = format!(
+                    "{node} lost version {version} of key `{key}` in a restart, and recovered no \
+                     version that supersedes it"
+                );
                 let held = Sight { event, ..sight };
                 (message, vec![scene.tell(held)])
             });

@@ -56,14 +56,14 @@ fn tell_what(sight: Sight<'_>) -> String {
             format!("start of incarnation {}", sight.trace.life(sight.event).incarnation)
         }
         What::Assign { key, version, value, .. } => {
-            format!("`{value}` gets version {version} of key `{key}`")
+            format!("value `{value}` is assigned version {version} of key `{key}`")
         }
         What::Put { key, version, value, replayed, .. } => {
-            let found = if *replayed { "found in the log" } else { "durable" };
+            let found = if *replayed { "recovered from the log" } else { "durable" };
             format!("key `{key}` version {version}, value `{value}`, {found}")
         }
         What::Reap { key, version, .. } => {
-            format!("the tombstone of key `{key}`, version {version}, goes")
+            format!("the tombstone of key `{key}`, version {version}, is garbage-collected")
         }
         What::Get { key, replies, .. } => {
             let replies: Vec<String> = replies
@@ -96,6 +96,6 @@ fn tell_done(done: &Done) -> String {
         .as_ref()
         .map_or_else(|| "no version".into(), |version| format!("version {version}"));
     let acks: Vec<&str> = done.acks.iter().map(AsRef::as_ref).collect();
-    let acks = if acks.is_empty() { "nobody".into() } else { acks.join(", ") };
-    format!("{f} of key `{}` is {outcome}, {version}, acknowledged by {acks}", done.key)
+    let acks = if acks.is_empty() { "no replica".into() } else { acks.join(", ") };
+    format!("{f} of key `{}` completes as {outcome}, {version}, acknowledged by {acks}", done.key)
 }

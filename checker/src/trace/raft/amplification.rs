@@ -80,10 +80,14 @@ impl Amplification {
         if appends > n_entries.saturating_mul(APPENDS_FACTOR).saturating_add(APPENDS_FREE) {
             breaches.add(Rule::Amplification, || {
                 let message = format!(
-                    "{} appended {appends} entries in one life, but the cluster had only {n_entries}",
+                    "{} appended {appends} entries in one incarnation, but the cluster had only \
+                     {n_entries} entries",
                     scene.name()
                 );
-                (message, vec![scene.sight.says(format!("health: {appends} entries appended"))])
+                (
+                    message,
+                    vec![scene.sight.says(format!("health report: {appends} entries appended"))],
+                )
             });
         }
         self.window(scene, messages, breaches);
@@ -105,11 +109,15 @@ impl Amplification {
             breaches.add(Rule::Amplification, || {
                 let work = now.work - last.work;
                 let message = format!(
-                    "{} sent {sent} messages in a second with {work} entries, reads and answers in the cluster, and as many in the {} seconds before",
+                    "{} sent {sent} messages in one second, in which the cluster handled only \
+                     {work} entries, reads and responses; its message rate was also excessive in \
+                     the previous {} seconds",
                     scene.name(),
                     WINDOWS - 1
                 );
-                let facts = [(last, "before"), (now, "now")].map(|(at, when)| at.sight.says(format!("health {when}: {} messages sent", at.messages)));
+                let facts = [(last, "previous"), (now, "latest")].map(|(at, when)| {
+                    at.sight.says(format!("{when} health report: {} messages sent", at.messages))
+                });
                 (message, facts.into())
             });
         }

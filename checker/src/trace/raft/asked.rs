@@ -28,11 +28,12 @@ pub(super) fn first_apply(scene: Scene<'_>, apply: &Apply, slots: &Slots, breach
         let place = entry(apply.index, apply.term_at);
         let first = &scene.nodes[usize::from(seen.sight.node)].name;
         let message = format!(
-            "{} applied {place}, which no client asked for: it began on {first}, which did not lead that term",
+            "{} applied {place}, which no client requested: the entry first appeared on {first}, \
+             which was not the leader of that term",
             scene.name()
         );
         let facts = vec![
-            seen.sight.says(format!("append of {place}, before any other node")),
+            seen.sight.says(format!("appends {place}, before any other node")),
             scene.sight.says(format!("applies {place}")),
         ];
         (message, facts)

@@ -63,58 +63,75 @@ impl Rule {
     pub(super) fn sentence(self) -> &'static str {
         match self {
             Rule::ElectionSafety => {
-                "election safety: a term has at most one leader, and a majority voted for it"
+                "election safety: each term has at most one leader, elected by a majority"
             }
             Rule::OneVote => {
-                "one vote: a member votes once per term, durably before it says so, across restarts too"
+                "single vote: a member votes at most once per term, even across restarts, and \
+                 persists its vote before granting it"
             }
             Rule::Monotone => {
-                "no way back: a node's term, commit index and applied index never decrease"
+                "monotonicity: a node's term, commit index and applied index never decrease"
             }
             Rule::LogMatching => {
-                "log matching: two logs with the same term at an index are the same up to there"
+                "log matching: if two logs have an entry with the same index and term, they are \
+                 identical up to that index"
             }
             Rule::AppendOnly => {
-                "append only: a leader removes nothing from its log, and nobody removes what is committed"
+                "leader append-only: a leader never removes entries from its log, and no node \
+                 removes a committed entry"
             }
             Rule::StateMachine => {
-                "state machine safety: an index is the same entry and leads to the same state on every node"
+                "state machine safety: all nodes apply the same entry at a given index and reach \
+                 the same state"
             }
             Rule::LeaderCompleteness => {
-                "leader completeness: a leader has every entry that was committed in lower terms"
+                "leader completeness: a leader's log contains every entry committed in earlier \
+                 terms"
             }
             Rule::OwnTermCommit => {
-                "commit rule: only a leader counts acknowledgements, and only for entries of its own term"
+                "commit rule: only a leader commits by counting replicas, and only for entries of \
+                 its own term"
             }
             Rule::DurableMajority => {
-                "durable majority: what is committed or answered is durable on a majority of the voters, and stays"
+                "durable majority: a committed or acknowledged entry is durable on a majority of \
+                 the voters, and remains durable"
             }
-            Rule::ExactlyOnce => "exactly once: a command of a session takes effect at one index",
-            Rule::AckMatches => "honest answers: an answer is about the entry that it names",
+            Rule::ExactlyOnce => {
+                "exactly once: each command of a client session takes effect at only one log index"
+            }
+            Rule::AckMatches => {
+                "accurate responses: a response to a client matches the log entry that it refers \
+                 to"
+            }
             Rule::ReadFreshness => {
-                "fresh reads: a read sees everything that was answered before it began"
+                "fresh reads: a read reflects every operation that was acknowledged before the \
+                 read began"
             }
             Rule::Membership => {
-                "membership: one change at a time, and consecutive configurations share a node in every two majorities"
+                "membership: only one configuration change is in progress at a time, and the \
+                 majorities of consecutive configurations always overlap"
             }
             Rule::Amplification => {
-                "bounded amplification: messages and appends are a small multiple of what the work needs"
+                "bounded amplification: the number of messages and appends stays within a small \
+                 multiple of what the workload requires"
             }
             Rule::ConfirmedReads => {
-                "confirmed reads: a leader answers a read only while a majority's word that it leads covers it"
+                "confirmed reads: a leader serves a read only if a majority has confirmed its \
+                 leadership for the time of that read"
             }
             Rule::RisingTerms => {
-                "rising terms: terms never fall along a log, also across an installed snapshot"
+                "non-decreasing terms: the terms of the entries in a log never decrease, even \
+                 across an installed snapshot"
             }
             Rule::SnapshotMembers => {
-                "snapshot members: after a snapshot a node counts by the members that the snapshot holds"
+                "snapshot membership: after installing a snapshot, a node uses the configuration \
+                 stored in that snapshot"
             }
             Rule::AskedFor => {
-                "asked for: what is applied came into the log through the leader of its term, which alone takes commands of clients"
+                "requested commands: every applied entry entered the log through the leader of \
+                 its term, the only node that accepts client commands"
             }
-            Rule::Deposed => {
-                "deposed leaders: a leader that hears of a higher term leads no longer"
-            }
+            Rule::Deposed => "deposed leaders: a leader steps down when it learns of a higher term",
         }
     }
 }

@@ -41,7 +41,7 @@ impl Clocks {
         let clock = &mut self.nodes[usize::from(sight.node)];
         if sight.mono_ns < clock.last_ns && clock.doubt.is_none() {
             clock.doubt = Some(format!(
-                "its clock went back by {} ns at line {}",
+                "the node's clock went back by {} ns at line {}",
                 clock.last_ns - sight.mono_ns,
                 sight.line
             ));
@@ -69,7 +69,8 @@ impl Clocks {
         for (node, other, how) in both {
             let doubt = || {
                 format!(
-                    "a message {how} {other} came {early_ns} ns before it left, by their clocks"
+                    "according to the nodes' clocks, a message {how} {other} arrived {early_ns} \
+                     ns before it was sent"
                 )
             };
             self.nodes[node].doubt.get_or_insert_with(doubt);

@@ -67,11 +67,13 @@ impl Commits {
             let Missing { n_there, n_voters, .. } = missing;
             let place = entry(to, term_at);
             let message = format!(
-                "{} counted {place} as committed, but it was durable on {n_there} of {n_voters} voters",
+                "{} committed {place}, but the entry was durable on only {n_there} of {n_voters} \
+                 voters",
                 scene.name()
             );
-            let mut facts: Vec<Fact> = scene.nodes.iter().filter_map(|node| durable_fact(node, to)).collect();
-            facts.push(scene.sight.says(format!("commits {place}, counted itself")));
+            let mut facts: Vec<Fact> =
+                scene.nodes.iter().filter_map(|node| durable_fact(node, to)).collect();
+            facts.push(scene.sight.says(format!("commits {place} by counting replicas")));
             (message, facts)
         });
     }
@@ -109,7 +111,7 @@ impl Commits {
         }
         breaches.add_absent(Rule::DurableMajority, scene.everybody(), || {
             let message = format!(
-                "{} holds index {to} committed, but no leader had counted further than index {}",
+                "{} considers index {to} committed, but no leader had committed beyond index {}",
                 scene.name(),
                 self.upto
             );
@@ -131,11 +133,11 @@ impl Commits {
         breaches.add_absent(Rule::DurableMajority, scene.everybody(), || {
             let place = entry(index, term_at);
             let message = format!(
-                "{} answered ok for {place}, but no leader had counted further than index {}",
+                "{} acknowledged {place} to a client, but no leader had committed beyond index {}",
                 scene.name(),
                 self.upto
             );
-            (message, vec![scene.sight.says(format!("answers ok for {place}"))])
+            (message, vec![scene.sight.says(format!("responds ok for {place}"))])
         });
     }
 }
@@ -157,15 +159,20 @@ fn own_term(
     breaches.add(Rule::OwnTermCommit, || {
         let place = entry(to, term_at);
         let message = if is_leader {
-            format!("{}, leader in term {term}, committed {place} by counting", scene.name())
+            format!(
+                "{}, the leader of term {term}, committed {place} by counting replicas, which is \
+                 only allowed for entries of its own term",
+                scene.name()
+            )
         } else {
             format!(
-                "{} committed {place} by counting, but is not leader in term {term}",
+                "{} committed {place} by counting replicas, but is not the leader of term {term}",
                 scene.name()
             )
         };
-        let role = me.role_at.map(|sight| sight.says("its last change of role"));
-        let count = scene.sight.says(format!("commits {place}, counted itself, in term {term}"));
+        let role = me.role_at.map(|sight| sight.says("the node's last role change"));
+        let count =
+            scene.sight.says(format!("commits {place} by counting replicas, in term {term}"));
         (message, role.into_iter().chain([count]).collect())
     });
     false
@@ -222,7 +229,7 @@ pub(super) fn found_again(scene: Scene<'_>, began: Sight, breaches: &mut Breache
         let place = entry(owed.upto, owed.term_at);
         let (last, term) = me.log.last();
         let message =
-            format!("{} lost {place} in a restart, although it was durable", scene.name());
+            format!("{} lost {place} in a restart, although the entry was durable", scene.name());
         let facts = vec![
             owed.sight.says(format!("durable up to {place}")),
             began.says(format!("starts with a log up to {}", entry(last, term))),

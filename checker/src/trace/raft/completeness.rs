@@ -81,14 +81,17 @@ fn compare(
         Outlined::Term(own) if own == counted_in => return,
         Outlined::Below => return,
         Outlined::Term(own) => format!("has {}", entry(index, own)),
-        Outlined::PastTheEnd => "ends before it".into(),
+        Outlined::PastTheEnd => "ends before that index".into(),
     };
     breaches.add(Rule::LeaderCompleteness, || {
         let leader = scene.text(elected.member);
         let place = entry(index, counted_in);
-        let message = format!("{leader} leads term {term} without {place}, which was committed in term {counted_in}: its log {has}");
+        let message = format!(
+            "{leader} is the leader of term {term} but is missing {place}, which was committed in \
+             term {counted_in}: its log {has}"
+        );
         let facts = vec![
-            at.says(format!("commits {place}, counted in term {counted_in}")),
+            at.says(format!("commits {place} by counting replicas, in term {counted_in}")),
             elected.sight.says(format!("{leader} is leader in term {term}")),
         ];
         (message, facts)

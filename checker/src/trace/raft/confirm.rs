@@ -140,13 +140,13 @@ impl Confirmations {
             return;
         }
         let (since_ns, how) = match read.basis {
-            Basis::ReadIndex => (read.begun_ns, "since it had come"),
+            Basis::ReadIndex => (read.begun_ns, "since the read arrived"),
             Basis::Lease => {
                 self.lease(scene, read, breaches);
                 let lease_ns = start.election_ms.saturating_mul(NS_PER_MS);
                 (
                     read.begun_ns.saturating_sub(lease_ns),
-                    "within an election timeout before it came",
+                    "within one election timeout before the read arrived",
                 )
             }
             Basis::Local | Basis::Other => return,
@@ -177,18 +177,24 @@ impl Confirmations {
         breaches.add_resting(Rule::ConfirmedReads, rests, || {
             let (name, term, at) = (scene.name(), read.term, scene.sight);
             let message = format!(
-                "{name} answered a read as the leader of term {term}, although of {} voters only {} had said {how} that it leads",
+                "{name} served a read as the leader of term {term}, although of {} voters only {} \
+                 had confirmed its leadership {how}",
                 missing.n_voters, missing.n_there
             );
             let last = (0..self.nodes.len())
                 .filter(|node| *node != scene.node && !is_there(*node))
                 .filter_map(|node| {
                     let said = me.peers[node].said.iter().rfind(|said| said.term <= read.term)?;
-                    let text = format!("the last word of {} before, in term {}", scene.nodes[node].name, said.term);
+                    let text = format!(
+                        "the last confirmation from {} before the read, in term {}",
+                        scene.nodes[node].name, said.term
+                    );
                     Some(said.at.says(text))
                 });
             let came_us = at.mono_ns.saturating_sub(read.begun_ns) / 1_000;
-            let answer = at.says(format!("answers a read in term {term} that came {came_us} us before"));
+            let answer = at.says(format!(
+                "serves a read in term {term}; the request arrived {came_us} us earlier"
+            ));
             (message, last.chain([answer]).collect())
         });
     }
@@ -198,10 +204,13 @@ impl Confirmations {
         let Some((term, offered)) = offered else { return };
         breaches.add(Rule::ConfirmedReads, || {
             let name = scene.name();
-            let message = format!("{name} answered a read by its lease in term {term}, after it had offered its place to another");
+            let message = format!(
+                "{name} served a lease read in term {term} after it had started a leadership \
+                 transfer"
+            );
             let facts = vec![
-                offered.says(format!("offers its place in term {term}")),
-                scene.sight.says(format!("answers a read by lease in term {term}")),
+                offered.says(format!("starts a leadership transfer in term {term}")),
+                scene.sight.says(format!("serves a lease read in term {term}")),
             ];
             (message, facts)
         });

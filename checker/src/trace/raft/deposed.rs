@@ -34,12 +34,12 @@ pub(super) fn send(scene: Scene<'_>, message: Message, term: Term, breaches: &mu
     };
     breaches.add(Rule::Deposed, || {
         let message = format!(
-            "{} went on to lead term {term} after it had heard of term {higher}",
+            "{} kept acting as the leader of term {term} after it had learned of term {higher}",
             scene.name()
         );
         let facts = vec![
-            at.says(format!("an answer from term {higher}")),
-            scene.sight.says(format!("still leads in term {term}")),
+            at.says(format!("receives a response with term {higher}")),
+            scene.sight.says(format!("still acts as leader in term {term}")),
         ];
         (message, facts)
     });

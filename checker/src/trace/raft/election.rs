@@ -114,7 +114,7 @@ impl Election {
         breaches.add(Rule::OneVote, || {
             let candidate = scene.text(to);
             let message = format!(
-                "{} grants {candidate} its vote in term {term}, which is not durable",
+                "{} granted {candidate} its vote in term {term} before the vote was durable",
                 scene.name()
             );
             let other = vote.map(|(vote, at)| {
@@ -158,10 +158,17 @@ impl Election {
         breaches.add_absent(Rule::ElectionSafety, missing.absent, || {
             let (n_there, n_voters) = (missing.n_there, missing.n_voters);
             let leader = scene.text(member);
-            let message = format!("{leader} became leader in term {term} with {n_there} durable votes of {n_voters} voters");
+            let message = format!(
+                "{leader} became leader in term {term} with durable votes from only {n_there} of \
+                 {n_voters} voters"
+            );
             let votes = config.sets().flatten().filter_map(|voter| {
                 let (vote, at) = vote_of(*voter)?;
-                Some(at.says(format!("{} votes for {} in term {term}", scene.text(*voter), scene.text(*vote))))
+                Some(at.says(format!(
+                    "{} votes for {} in term {term}",
+                    scene.text(*voter),
+                    scene.text(*vote)
+                )))
             });
             let mut facts: Vec<_> = votes.collect();
             facts.dedup();

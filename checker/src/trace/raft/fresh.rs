@@ -91,10 +91,16 @@ impl Freshness {
             breaches.add(Rule::ReadFreshness, || {
                 let (index, applied) = (read.index, read.applied);
                 let message = format!(
-                    "{} answered a read of index {index}, but had applied only index {applied}",
+                    "{} served a read with read index {index}, but had applied entries only up to \
+                     index {applied}",
                     scene.name()
                 );
-                (message, vec![at.says(format!("a read at index {index}, applied {applied}"))])
+                (
+                    message,
+                    vec![at.says(format!(
+                        "serves a read with read index {index}, applied index {applied}"
+                    ))],
+                )
             });
         }
         // A read that began after it ended is a clock's word that nobody can use.
@@ -148,11 +154,12 @@ fn stale(
         let answerer = &scene.nodes[usize::from(answered.node)].name;
         let ahead_us = begun_ns.saturating_sub(answered.mono_ns) / 1_000;
         let message = format!(
-            "{reader} answered a read from index {applied}, although {answerer} had answered index {index} {ahead_us} us before the read began"
+            "{reader} served a read at applied index {applied}, although {answerer} had \
+             acknowledged index {index} to a client {ahead_us} us before the read began"
         );
         let facts = vec![
-            answered.says(format!("answers ok for index {index}")),
-            at.says(format!("a read with index {applied} applied")),
+            answered.says(format!("responds ok for index {index}")),
+            at.says(format!("serves a read at applied index {applied}")),
         ];
         (message, facts)
     });

@@ -245,7 +245,7 @@ impl<'a> Line<'a> {
                     .number
                     .from
                     .filter(|from| *from > 0)
-                    .ok_or("the field `from` is not an index")?,
+                    .ok_or("the field `from` is not a valid log index")?,
                 term: self.term()?,
             },
             "fsync" => What::Fsync {
@@ -356,8 +356,8 @@ impl<'a> Line<'a> {
 
     fn config(&self, names: &mut Names) -> Result<Config, Refusal> {
         let mut members = |list: &str| -> Result<Vec<NameId>, Refusal> {
-            let texts: Vec<Cow<'_, str>> =
-                serde_json::from_str(list).map_err(|_| "a list of members holds something else")?;
+            let texts: Vec<Cow<'_, str>> = serde_json::from_str(list)
+                .map_err(|_| "a member list contains an invalid entry")?;
             let mut ids: Vec<NameId> = texts.iter().map(|text| names.intern(text)).collect();
             ids.sort_unstable();
             ids.dedup();
@@ -382,7 +382,7 @@ impl<'a> Line<'a> {
     }
 
     fn index(&self) -> Result<u64, Refusal> {
-        self.index.filter(|index| *index > 0).ok_or("the field `index` is not an index")
+        self.index.filter(|index| *index > 0).ok_or("the field `index` is not a valid log index")
     }
 
     fn term(&self) -> Result<Term, Refusal> {
@@ -411,7 +411,7 @@ impl<'a> Line<'a> {
 
     fn id(&self) -> Result<MessageId<'_>, Refusal> {
         MessageId::read(self.text.id.as_deref().ok_or("the field `id` is missing")?)
-            .ok_or("the field `id` names no message")
+            .ok_or("the field `id` is not a valid message id")
     }
 }
 
@@ -432,7 +432,7 @@ fn number(value: Value<'_>) -> Result<Option<u64>, Refusal> {
     match value {
         Value::Number(number) => Ok(Some(number)),
         Value::Null => Ok(None),
-        _ => Err("expected a whole number"),
+        _ => Err("expected an integer"),
     }
 }
 
@@ -444,14 +444,16 @@ fn signed(value: Value<'_>) -> Result<i64, Refusal> {
         Value::OtherNumber(text) => text,
         _ => return Err("the field `mono_offset_ns` is not a number"),
     };
-    text.parse().map_err(|_| "the field `mono_offset_ns` is not a whole number")
+    text.parse().map_err(|_| "the field `mono_offset_ns` is not an integer")
 }
 
 fn hash_of(value: Value<'_>) -> Result<Option<u64>, Refusal> {
     match value {
-        Value::Text(text) => hash(&text).map(Some).ok_or("a hash is not 16 lower hex digits"),
+        Value::Text(text) => {
+            hash(&text).map(Some).ok_or("expected a hash of 16 lowercase hex digits")
+        }
         Value::Null => Ok(None),
-        _ => Err("a hash is not 16 lower hex digits"),
+        _ => Err("expected a hash of 16 lowercase hex digits"),
     }
 }
 

@@ -261,7 +261,7 @@ impl Machine {
             rules.completeness.leader(scene, term, rules.breaches);
             rules.membership.decides(scene, "leads", rules.breaches);
         } else if role == Role::Candidate {
-            rules.membership.decides(scene, "asks for votes", rules.breaches);
+            rules.membership.decides(scene, "requests votes", rules.breaches);
         }
         self.progress.role(sight, role, term);
         let state = &mut self.nodes[node];

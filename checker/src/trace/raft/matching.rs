@@ -24,13 +24,13 @@ pub(super) fn append(
     if last.checked_add(1) != Some(index) {
         breaches.add(Rule::LogMatching, || {
             let message = format!(
-                "{} appends index {index} to a log that ends with index {last}",
+                "{} appended index {index} to a log that ends at index {last}",
                 scene.name()
             );
             (
                 message,
                 vec![scene.sight.says(format!(
-                    "append of {}, after {}",
+                    "appends {}, after {}",
                     entry(index, term),
                     entry(last, last_term)
                 ))],
@@ -46,11 +46,16 @@ pub(super) fn append(
         return hash;
     };
     match (hash, seen.hash) {
-        _ if seen.digest != digest => {
-            differ(scene, index, term, &seen, "hold different commands", breaches)
-        }
+        _ if seen.digest != digest => differ(
+            scene,
+            index,
+            term,
+            &seen,
+            "the two entries contain different commands",
+            breaches,
+        ),
         (Some(hash), Some(other)) if hash != other => {
-            differ(scene, index, term, &seen, "follow different entries before it", breaches);
+            differ(scene, index, term, &seen, "their logs differ before that entry", breaches);
         }
         (Some(hash), None) => slot.set_hash(term, hash),
         // By this very rule the prefix is the one that was seen. What is below the node's first
@@ -73,7 +78,7 @@ fn differ(
         let other = &scene.nodes[usize::from(seen.sight.node)].name;
         let place = entry(index, term);
         let message = format!("{other} and {} both have {place}, but {how}", scene.name());
-        let says = format!("append of {place}");
+        let says = format!("appends {place}");
         (message, vec![seen.sight.says(says.clone()), scene.sight.says(says)])
     });
 }
@@ -85,10 +90,11 @@ pub(super) fn ends(scene: Scene<'_>, last: (Index, Term), breaches: &mut Breache
         breaches.add(Rule::LogMatching, || {
             let (said, known) = (entry(last.0, last.1), entry(known.0, known.1));
             let message = format!(
-                "the log of {} ends with {said}, but what it appended and removed leads to {known}",
+                "{} reports that its log ends with {said}, but according to its appends and \
+                 truncations the log ends with {known}",
                 scene.name()
             );
-            (message, vec![scene.sight.says(format!("log up to {said}"))])
+            (message, vec![scene.sight.says(format!("log ends with {said}"))])
         });
     }
 }
@@ -102,12 +108,13 @@ pub(super) fn truncate(
     breaches: &mut Breaches,
 ) {
     let me = scene.me();
-    let now = || scene.sight.says(format!("removes index {from} and what follows, in term {term}"));
+    let now = || scene.sight.says(format!("truncates its log from index {from}, in term {term}"));
     let last = me.log.last_index();
     if from > last {
         breaches.add(Rule::LogMatching, || {
             let message = format!(
-                "{} removed index {from}, but what it appended and removed leads to a log up to index {last}",
+                "{} truncated its log from index {from}, but according to its earlier appends and \
+                 truncations the log ends at index {last}",
                 scene.name()
             );
             (message, vec![now()])
@@ -116,7 +123,7 @@ pub(super) fn truncate(
     if me.role == Role::Leader {
         breaches.add(Rule::AppendOnly, || {
             let message = format!(
-                "{}, leader in term {term}, removed entries from index {from} on",
+                "{} truncated its log from index {from} while it was the leader of term {term}",
                 scene.name()
             );
             let elected = me.role_at.map(|sight| sight.says("becomes leader"));
@@ -126,7 +133,8 @@ pub(super) fn truncate(
     if from <= me.commit {
         breaches.add(Rule::AppendOnly, || {
             let message = format!(
-                "{} removed index {from}, which it knew to be committed up to index {}",
+                "{} truncated its log from index {from}, although it knew that entries up to \
+                 index {} were committed",
                 scene.name(),
                 me.commit
             );

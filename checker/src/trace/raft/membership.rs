@@ -61,12 +61,12 @@ impl Membership {
             breaches.add(Rule::Membership, || {
                 let place = entry(index, term);
                 let message = format!(
-                    "{place} stands for two configurations: {} and {}",
+                    "{place} contains two different configurations: {} and {}",
                     tell(scene, known),
                     tell(scene, config)
                 );
                 let says =
-                    |config: &Config| format!("configuration of {place}: {}", tell(scene, config));
+                    |config: &Config| format!("configuration at {place}: {}", tell(scene, config));
                 (message, vec![at.says(says(known)), scene.sight.says(says(config))])
             });
         }
@@ -112,22 +112,24 @@ impl Membership {
         };
         let goes_on = || {
             let own = tell(scene, &me.config);
-            scene.sight.says(format!("a message leaves, while {own} is in force"))
+            scene.sight.says(format!("sends a message while using configuration {own}"))
         };
         match turn {
             Turn::Truncated(sight) => breaches.add(Rule::Membership, || {
                 let message = format!(
-                    "{} removed a change of the members from its log and goes on with {}, but {} is in force again",
+                    "{} removed a membership change from its log but still uses configuration {}; \
+                     it should have reverted to {}",
                     scene.name(),
                     tell(scene, &me.config),
                     tell(scene, expected)
                 );
-                (message, vec![sight.says("removes the entry that changed the members"), goes_on()])
+                (message, vec![sight.says("removes the membership change from its log"), goes_on()])
             }),
             Turn::Installed(_, sight) => {
                 breaches.add_absent(Rule::SnapshotMembers, scene.everybody(), || {
                     let message = format!(
-                        "{} installed a snapshot whose members are {}, and goes on with {}",
+                        "{} installed a snapshot with configuration {}, but still uses \
+                         configuration {}",
                         scene.name(),
                         tell(scene, expected),
                         tell(scene, &me.config)
@@ -153,13 +155,14 @@ impl Membership {
         breaches.add(Rule::Membership, || {
             let own = tell(scene, &me.config);
             let message = format!(
-                "{} {what} by {own}, but the last configuration in its log is {}",
+                "{} {what} using configuration {own}, but the latest configuration in its log is \
+                 {}",
                 scene.name(),
                 tell(scene, config)
             );
             let facts = vec![
                 at.says(format!("configuration appended: {}", tell(scene, config))),
-                scene.sight.says(format!("{what} by {own}")),
+                scene.sight.says(format!("{what} using configuration {own}")),
             ];
             (message, facts)
         });
@@ -181,16 +184,16 @@ fn one_at_a_time(
     breaches.add(Rule::Membership, || {
         let earlier = entry(before, term);
         let message = format!(
-            "{} appended a configuration at index {index} while {earlier}, another one, was not committed",
+            "{} appended a configuration change at index {index} while the previous change, at \
+             {earlier}, was not yet committed",
             scene.name()
         );
         (
             message,
-            vec![
-                scene
-                    .sight
-                    .says(format!("configuration appended at index {index}, committed up to {}", me.commit)),
-            ],
+            vec![scene.sight.says(format!(
+                "configuration appended at index {index}, committed up to {}",
+                me.commit
+            ))],
         )
     });
 }
@@ -202,14 +205,12 @@ fn overlapping(scene: Scene<'_>, index: Index, config: &Config, breaches: &mut B
         let (old, new) = (tell(scene, before), tell(scene, config));
         let names: Vec<&str> = apart.iter().map(|member| scene.text(*member)).collect();
         let message = format!(
-            "at index {index} {} went from {old} to {new}: {} can decide by the first while the others decide by the second",
+            "at index {index}, {} changed the configuration from {old} to {new}, which allows two \
+             disjoint majorities: {} in the old configuration, and the other nodes in the new one",
             scene.name(),
             names.join(" and ")
         );
-        (
-            message,
-            vec![scene.sight.says(format!("configuration appended: {new}, after {old}"))],
-        )
+        (message, vec![scene.sight.says(format!("configuration appended: {new}, after {old}"))])
     });
 }
 

@@ -299,7 +299,9 @@ impl RaftRules {
         }
         doubts.extend(self.machine.clocks.doubts().map(|(node, reason)| Doubt {
             node: self.machine.nodes[node].name.clone(),
-            reason: format!("{reason}: no rule on time was asked of it"),
+            reason: format!(
+                "{reason}, so rules that depend on timing were not checked for this node"
+            ),
         }));
         doubts
     }
@@ -308,7 +310,10 @@ impl RaftRules {
     pub fn notes(&self) -> Vec<String> {
         let given_up = self.machine.slots.given_up;
         let note = (given_up > 0).then(|| {
-            format!("a node stayed behind for so long that what it did up to index {given_up} was not compared with what others did there")
+            format!(
+                "a node lagged so far behind that its events up to index {given_up} were not \
+                 compared with those of the other nodes"
+            )
         });
         note.into_iter().collect()
     }
@@ -319,9 +324,10 @@ impl RaftRules {
         }
         let (incarnation, has_begun, at) = self.machine.lost.of_node(node)?;
         let receiver = &self.machine.nodes[usize::from(at.node)].name;
-        let which = if has_begun { "lines at the end of" } else { "all lines of" };
+        let which = if has_begun { "the last lines of" } else { "all lines of" };
         let reason = format!(
-            "{which} incarnation {incarnation} are missing: {receiver}, line {}, received a message that no line says was sent",
+            "{which} incarnation {incarnation} are missing: {receiver} received a message (line \
+             {} of its trace) for which no send was recorded",
             at.line
         );
         let node = self.machine.nodes[node].name.clone();
@@ -371,8 +377,8 @@ impl RaftRules {
                 fact.text
             )
         });
-        let count = (n_all > 1)
-            .then(|| format!("the rule is broken {n_all} times in all; this is the first"));
+        let count =
+            (n_all > 1).then(|| format!("this is the first of {n_all} violations of this rule"));
         Violation {
             rule: breach.rule.id(),
             promise: if breach.rule == Rule::Amplification {
@@ -399,7 +405,8 @@ impl RaftRules {
         };
         let (message, evidence) =
             self.machine.progress.missed(&self.machine.nodes, &self.names, &quiet)?;
-        let rule = "liveness: after the last heal a leader is there soon, and every live voter has what was committed before";
+        let rule = "liveness: soon after the last fault is healed, the cluster has a leader and every \
+             live voter has all previously committed entries";
         Some(Violation {
             rule: "trace T15",
             promise: Promise::Liveness,

@@ -17,13 +17,13 @@ pub(super) fn hard(scene: Scene<'_>, term: Term, breaches: &mut Breaches) {
 pub(super) fn start(scene: Scene<'_>, start: &Start, breaches: &mut Breaches) {
     let me = scene.me();
     if me.member() == Some(start.member) && start.term < me.hard.0 {
-        went_back(scene, me.hard.0, start.term, "is found on the disk", breaches);
+        went_back(scene, me.hard.0, start.term, "is read from disk", breaches);
     }
 }
 
 fn went_back(scene: Scene<'_>, before: Term, term: Term, how: &str, breaches: &mut Breaches) {
     breaches.add(Rule::Monotone, || {
-        let message = format!("{} went back from term {before} to term {term}", scene.name());
+        let message = format!("{} regressed from term {before} to term {term}", scene.name());
         let held = scene.me().hard_at.map(|sight| sight.says(format!("term {before} is durable")));
         let now = scene.sight.says(format!("term {term} {how}"));
         (message, held.into_iter().chain([now]).collect())
@@ -41,12 +41,15 @@ pub(super) fn role(scene: Scene<'_>, role: Role, term: Term, breaches: &mut Brea
     breaches.add(Rule::Monotone, || {
         let name = scene.name();
         let message = if is_early {
-            format!("{name} leads term {term}, but only term {durable} is durable on it")
+            format!("{name} is the leader of term {term}, but has persisted only term {durable}")
         } else {
-            format!("{name} takes a role in term {term} after term {durable} was durable on it")
+            format!(
+                "{name} changed its role in term {term}, although it had already persisted the \
+                 higher term {durable}"
+            )
         };
         let held = scene.me().hard_at.map(|sight| sight.says(format!("term {durable} is durable")));
-        let now = scene.sight.says(format!("a role in term {term}"));
+        let now = scene.sight.says(format!("changes role in term {term}"));
         (message, held.into_iter().chain([now]).collect())
     });
 }
@@ -57,7 +60,7 @@ pub(super) fn commit(scene: Scene<'_>, to: Index, breaches: &mut Breaches) {
     if to < before {
         breaches.add(Rule::Monotone, || {
             let message =
-                format!("the commit index of {} went back from {before} to {to}", scene.name());
+                format!("the commit index of {} decreased from {before} to {to}", scene.name());
             (
                 message,
                 vec![scene.sight.says(format!("committed up to index {to}, after index {before}"))],
@@ -71,14 +74,15 @@ pub(super) fn apply(scene: Scene<'_>, index: Index, breaches: &mut Breaches) {
     let before = scene.me().applied;
     if before.checked_add(1) != Some(index) {
         breaches.add(Rule::Monotone, || {
-            let message = format!("{} applied index {index} after index {before}", scene.name());
+            let message = format!(
+                "{} applied entries out of sequence: index {index} after index {before}",
+                scene.name()
+            );
             (
                 message,
-                vec![
-                    scene
-                        .sight
-                        .says(format!("applies index {index}, with {before} applied before")),
-                ],
+                vec![scene.sight.says(format!(
+                    "applies index {index}; the previous applied index was {before}"
+                ))],
             )
         });
     }
@@ -90,16 +94,16 @@ pub(super) fn install(scene: Scene<'_>, index: Index, breaches: &mut Breaches) {
     if index < before {
         breaches.add(Rule::Monotone, || {
             let message = format!(
-                "the applied index of {} went back from {before} to {index} by a snapshot",
+                "the applied index of {} decreased from {before} to {index} when it installed a \
+                 snapshot",
                 scene.name()
             );
             (
                 message,
-                vec![
-                    scene.sight.says(format!(
-                        "installs a snapshot at index {index}, with {before} applied"
-                    )),
-                ],
+                vec![scene.sight.says(format!(
+                    "installs a snapshot at index {index}; the previous applied index was \
+                         {before}"
+                ))],
             )
         });
     }

@@ -60,20 +60,26 @@ impl Effects {
         let Some(session) = command.session else { return };
         if !self.done.entry((command.client, session)).or_default().add(command.sequence) {
             breaches.add(Rule::ExactlyOnce, || {
-                let message =
-                    format!("{} took effect again at index {}", name(scene, command), apply.index);
+                let message = format!(
+                    "{} took effect a second time, at index {}",
+                    name(scene, command),
+                    apply.index
+                );
                 let earlier = slots.find_applied(|other| {
                     other.apply.effect
                         && other.apply.command == Some(command)
                         && other.apply.index != apply.index
                 });
                 let earlier = earlier.map(|earlier| {
-                    earlier
-                        .sight
-                        .says(format!("applies it at index {} with effect", earlier.apply.index))
+                    earlier.sight.says(format!(
+                        "applies the command at index {}, and it takes effect",
+                        earlier.apply.index
+                    ))
                 });
-                let now =
-                    scene.sight.says(format!("applies it at index {} with effect", apply.index));
+                let now = scene.sight.says(format!(
+                    "applies the command at index {}, and it takes effect",
+                    apply.index
+                ));
                 (message, earlier.into_iter().chain([now]).collect())
             });
         }
@@ -100,26 +106,31 @@ pub(super) fn ack(scene: Scene<'_>, ack: &Ack, slots: &mut Slots, breaches: &mut
 fn ok(scene: Scene<'_>, ack: &Ack, slots: &Slots, breaches: &mut Breaches) {
     let place = entry(ack.index, ack.term_at);
     let Some(slot) = slots.get(ack.index) else { return };
-    let answer = || scene.sight.says(format!("answers ok for {place}"));
+    let answer = || scene.sight.says(format!("responds ok for {place}"));
     if let Some(committed) = slot.committed.filter(|committed| committed.term_at != ack.term_at) {
         breaches.add(Rule::AckMatches, || {
             let other = entry(ack.index, committed.term_at);
-            let message =
-                format!("{} answered ok for {place}, but {other} is committed there", scene.name());
+            let message = format!(
+                "{} acknowledged {place} to a client, but the committed entry is {other}",
+                scene.name()
+            );
             (message, vec![committed.sight.says(format!("commits {other}")), answer()])
         });
     } else if let Some(seen) = slot.seen(ack.term_at).filter(|seen| seen.digest != ack.digest) {
         breaches.add(Rule::AckMatches, || {
-            let message =
-                format!("{} answered ok for another command than the one at {place}", scene.name());
-            (message, vec![seen.sight.says(format!("append of {place}")), answer()])
+            let message = format!(
+                "{} acknowledged {place} to a client, but that entry contains a different \
+                     command",
+                scene.name()
+            );
+            (message, vec![seen.sight.says(format!("appends {place}")), answer()])
         });
     } else if let (Some(applied), Some(command)) = (slot.applied, ack.command)
         && applied.apply.command.is_some_and(|applied| applied != command)
     {
         breaches.add(Rule::AckMatches, || {
             let message = format!(
-                "{} answered {} ok for {place}, which holds another's",
+                "{} acknowledged {} as {place}, but that entry contains a different command",
                 scene.name(),
                 name(scene, command)
             );
@@ -138,11 +149,13 @@ pub(super) fn failed(index: u64, slots: &Slots, breaches: &mut Breaches) {
     {
         breaches.add(Rule::AckMatches, || {
             let place = entry(index, term_at);
-            let message =
-                format!("{place} was answered failed, which means never, and took effect");
+            let message = format!(
+                "{place} took effect, although the client was told that the command had \
+                     definitely failed"
+            );
             let facts = vec![
-                answered.says(format!("answers failed for {place}")),
-                applied.sight.says(format!("applies {place} with effect")),
+                answered.says(format!("responds failed for {place}")),
+                applied.sight.says(format!("applies {place}, and it takes effect")),
             ];
             (message, facts)
         });

@@ -151,11 +151,11 @@ impl Progress {
             return None;
         }
         let message = format!(
-            "no node was leader within {} ms after the last heal",
+            "the cluster had no leader within {} ms after the last fault was healed",
             (due_ns - quiet.from_ns) / 1_000_000
         );
         let last = self.reigns.back().map(|(node, reign)| {
-            format!("the last leader was {}, from {} ns on", nodes[*node].name, reign.from_ns)
+            format!("the last leader was {}, starting at {} ns", nodes[*node].name, reign.from_ns)
         });
         Some((message, last.into_iter().collect()))
     }
@@ -186,7 +186,8 @@ impl Progress {
         let (node, applied) = behind.next()?;
         let member = nodes[node].member().map(|member| names.get(member)).unwrap_or_default();
         let message = format!(
-            "{member} had applied index {applied} only, {} ms after the last heal, although index {target} was committed before it",
+            "{member} had applied entries only up to index {applied} by {} ms after the last \
+             fault was healed, although index {target} was committed before the heal",
             (due_ns - quiet.from_ns) / 1_000_000
         );
         let others = behind

@@ -11,14 +11,14 @@ use super::tell::entry;
 
 /// A node appends an entry behind its last one.
 pub(super) fn append(scene: Scene<'_>, place: (Index, Term), breaches: &mut Breaches) {
-    compare(scene, scene.me().log.last(), (place, "append of"), breaches);
+    compare(scene, scene.me().log.last(), (place, "appends"), breaches);
 }
 
 /// A node says where its log ends. True if that breaks the rule.
 pub(super) fn ends(scene: Scene<'_>, last: (Index, Term), breaches: &mut Breaches) -> bool {
     let log = &scene.me().log;
     let before = if last.0 > log.last_index() { log.last() } else { log.base() };
-    compare(scene, before, (last, "log up to"), breaches)
+    compare(scene, before, (last, "log ends with"), breaches)
 }
 
 /// A node's log is durable up to an entry. Only behind a snapshot does that say that the entry is
@@ -39,7 +39,10 @@ fn compare(
     if falls {
         breaches.add(Rule::RisingTerms, || {
             let (first, second) = (entry(before.0, before.1), entry(place.0, place.1));
-            let message = format!("the log of {} has {second} behind {first}", scene.name());
+            let message = format!(
+                "terms decrease in the log of {}: {second} comes after {first}",
+                scene.name()
+            );
             let snapshot = scene.me().installed.filter(|(index, ..)| *index == before.0);
             let snapshot =
                 snapshot.map(|(.., sight)| sight.says(format!("installs a snapshot at {first}")));

@@ -33,7 +33,7 @@ pub(super) type Refusal = &'static str;
 impl<'a> Fields<'a> {
     /// The fields of a line, which is one object and nothing else.
     pub(super) fn of(line: &'a [u8]) -> Result<Fields<'a>, Refusal> {
-        let line = std::str::from_utf8(line).map_err(|_| "the line is not UTF-8")?;
+        let line = std::str::from_utf8(line).map_err(|_| "the line is not valid UTF-8")?;
         let mut fields = Fields { line, place: 0, is_first: true };
         fields.skip_space();
         if fields.take(b'{') { Ok(fields) } else { Err("expected a JSON object") }
@@ -47,7 +47,7 @@ impl<'a> Fields<'a> {
             return if self.place == self.line.len() {
                 Ok(None)
             } else {
-                Err("something follows the object")
+                Err("unexpected characters after the JSON object")
             };
         }
         if !self.is_first {
@@ -58,7 +58,7 @@ impl<'a> Fields<'a> {
         }
         self.is_first = false;
         if self.peek() != Some(b'"') {
-            return Err("expected the name of a field");
+            return Err("expected a field name");
         }
         let name = self.text()?;
         self.skip_space();
@@ -103,9 +103,9 @@ impl<'a> Fields<'a> {
                     is_plain = false;
                     end += 2;
                 }
-                Some(0..=0x1f) => return Err("a control character in a text"),
+                Some(0..=0x1f) => return Err("a string contains a control character"),
                 Some(_) => end += 1,
-                None => return Err("a text without an end"),
+                None => return Err("unterminated string"),
             }
         }
         self.place = end + 1;
@@ -115,7 +115,7 @@ impl<'a> Fields<'a> {
         let quoted = &self.line[begin - 1..=end];
         serde_json::from_str::<String>(quoted)
             .map(Cow::Owned)
-            .map_err(|_| "a text with a wrong escape")
+            .map_err(|_| "a string contains an invalid escape sequence")
     }
 
     fn number(&mut self) -> Result<Value<'a>, Refusal> {
@@ -144,7 +144,7 @@ impl<'a> Fields<'a> {
         let text = &self.line[begin..self.place];
         match serde_json::from_str::<serde_json::Number>(text) {
             Ok(_) => Ok(Value::OtherNumber(text)),
-            Err(_) => Err("a number that is none"),
+            Err(_) => Err("invalid number"),
         }
     }
 
@@ -168,7 +168,7 @@ impl<'a> Fields<'a> {
                 }
                 Some(b']' | b'}') => depth -= 1,
                 Some(_) => {}
-                None => return Err("a list or an object without an end"),
+                None => return Err("unterminated array or object"),
             }
             self.place += 1;
             if depth == 0 {
@@ -180,7 +180,7 @@ impl<'a> Fields<'a> {
         if is_simple && pair(text).is_some() || serde_json::from_str::<IgnoredAny>(text).is_ok() {
             Ok(Value::Nested(text))
         } else {
-            Err("a list or an object that is none")
+            Err("invalid array or object")
         }
     }
 

@@ -20,7 +20,7 @@ pub(super) fn commit(
         breaches.add(Rule::StateMachine, || {
             let last = log.last_index();
             let message = format!(
-                "{} holds index {to} committed, but its log ends with index {last}",
+                "{} considers index {to} committed, but its log ends at index {last}",
                 scene.name()
             );
             (message, vec![scene.sight.says(format!("commits up to {}", entry(to, term_at)))])
@@ -50,7 +50,8 @@ fn agree_on_term(
             let other = &scene.nodes[usize::from(committed.sight.node)].name;
             let (first, second) = (committed.term_at, term_at);
             let message = format!(
-                "{other} and {} committed different entries at index {index}: of term {first} and of term {second}",
+                "{other} and {} committed different entries at index {index}: one from term \
+                 {first} and one from term {second}",
                 scene.name()
             );
             let says = |term| format!("commits {}", entry(index, term));
@@ -66,7 +67,7 @@ pub(super) fn apply(scene: Scene<'_>, apply: &Apply, slots: &mut Slots, breaches
     if apply.index > me.commit {
         breaches.add(Rule::StateMachine, || {
             let message = format!(
-                "{} applied {place}, but knows only index {} to be committed",
+                "{} applied {place}, but its commit index is only {}",
                 scene.name(),
                 me.commit
             );
@@ -79,7 +80,7 @@ pub(super) fn apply(scene: Scene<'_>, apply: &Apply, slots: &mut Slots, breaches
         breaches.add(Rule::StateMachine, || {
             let own = entry(apply.index, own.term);
             let message = format!(
-                "{} applied {place}, which is not what its log has there: {own}",
+                "{} applied {place}, but its own log has a different entry there: {own}",
                 scene.name()
             );
             (message, vec![scene.sight.says(format!("applies {place}"))])
@@ -91,11 +92,14 @@ pub(super) fn apply(scene: Scene<'_>, apply: &Apply, slots: &mut Slots, breaches
     if let Some(how) = difference(&first.apply, apply) {
         breaches.add(Rule::StateMachine, || {
             let other = &scene.nodes[usize::from(first.sight.node)].name;
-            let message =
-                format!("{other} and {} applied index {} and {how}", scene.name(), apply.index);
+            let message = format!(
+                "{other} and {} both applied index {}, but {how}",
+                scene.name(),
+                apply.index
+            );
             let says = |apply: &Apply| {
                 format!(
-                    "applies {}; the state is {:016x}",
+                    "applies {}; state hash {:016x}",
                     entry(apply.index, apply.term_at),
                     apply.state_hash
                 )
@@ -107,11 +111,11 @@ pub(super) fn apply(scene: Scene<'_>, apply: &Apply, slots: &mut Slots, breaches
 
 fn difference(one: &Apply, other: &Apply) -> Option<&'static str> {
     if (one.term_at, one.digest) != (other.term_at, other.digest) {
-        Some("took different entries")
+        Some("they applied different entries")
     } else if one.effect != other.effect {
-        Some("gave it effect only on one of them")
+        Some("the entry took effect on only one of them")
     } else if one.state_hash != other.state_hash {
-        Some("came to different states")
+        Some("they reached different states")
     } else {
         None
     }
@@ -122,7 +126,7 @@ pub(super) fn start(scene: Scene<'_>, start: &Start, slots: &Slots, breaches: &m
     if start.applied > 0 {
         state_at(
             scene,
-            "begins with the state of",
+            "starts from the state at",
             start.applied,
             start.state_hash,
             slots,
@@ -144,7 +148,7 @@ pub(super) fn take(
     if index > me.applied {
         breaches.add(Rule::StateMachine, || {
             let message = format!(
-                "{} took a snapshot at index {index}, but had applied only index {}",
+                "{} took a snapshot at index {index}, but had applied entries only up to index {}",
                 scene.name(),
                 me.applied
             );
@@ -182,7 +186,8 @@ fn snapshot(
     if let Some(committed) = committed.filter(|committed| committed.term_at != term_at) {
         breaches.add(Rule::StateMachine, || {
             let (own, other) = (entry(index, term_at), entry(index, committed.term_at));
-            let message = format!("{} {how} {own}, but {other} is committed there", scene.name());
+            let message =
+                format!("{} {how} {own}, but the committed entry is {other}", scene.name());
             (
                 message,
                 vec![
@@ -209,12 +214,13 @@ fn state_at(
         breaches.add(Rule::StateMachine, || {
             let other = &scene.nodes[usize::from(applied.sight.node)].name;
             let message = format!(
-                "{} {how} index {index}, but {other} came to another state there",
+                "{} {how} index {index}, but its state differs from the state of {other} at that \
+                 index",
                 scene.name()
             );
             let says =
-                format!("applies index {index}; the state is {:016x}", applied.apply.state_hash);
-            let own = format!("{how} index {index}; the state is {state_hash:016x}");
+                format!("applies index {index}; state hash {:016x}", applied.apply.state_hash);
+            let own = format!("{how} index {index}; state hash {state_hash:016x}");
             (message, vec![applied.sight.says(says), scene.sight.says(own)])
         });
     }

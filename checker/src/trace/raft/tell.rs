@@ -53,7 +53,7 @@ pub(super) fn label(what: &What, names: &Names) -> String {
 pub(super) fn what(what: &What, names: &Names) -> String {
     match what {
         What::Start(start) => format!(
-            "start of incarnation {} as {} in term {}, log up to {}",
+            "start of incarnation {} as {} in term {}, log ends with {}",
             start.incarnation,
             names.get(start.member),
             start.term,
@@ -64,20 +64,20 @@ pub(super) fn what(what: &What, names: &Names) -> String {
             format!("term {term} is durable, vote for {}", names.get(*vote))
         }
         What::Role { role, term, last } => {
-            format!("{} in term {term}, log up to {}", role_word(*role), entry(last.0, last.1))
+            format!("{} in term {term}, log ends with {}", role_word(*role), entry(last.0, last.1))
         }
         What::Append { index, term, replayed, .. } => {
-            format!("{} {}", if *replayed { "found" } else { "append of" }, entry(*index, *term))
+            format!("{} {}", if *replayed { "recovers" } else { "appends" }, entry(*index, *term))
         }
         What::Truncate { from, term } => {
-            format!("removes index {from} and what follows, in term {term}")
+            format!("truncates its log from index {from}, in term {term}")
         }
         What::Fsync { upto, term_at, .. } => format!("durable up to {}", entry(*upto, *term_at)),
         What::Commit { to, term_at, by, term } => {
             format!("commits up to {}, {}, in term {term}", entry(*to, *term_at), by_words(*by))
         }
         What::Apply(apply) => format!(
-            "applies {}{}; the state is {:016x}",
+            "applies {}{}; state hash {:016x}",
             entry(apply.index, apply.term_at),
             if apply.command.is_some() && !apply.effect { " without effect" } else { "" },
             apply.state_hash
@@ -104,10 +104,10 @@ pub(super) fn what(what: &What, names: &Names) -> String {
             )
         }
         What::Ack(ack) => {
-            format!("answers {} for {}", outcome_word(ack.outcome), entry(ack.index, ack.term_at))
+            format!("responds {} for {}", outcome_word(ack.outcome), entry(ack.index, ack.term_at))
         }
         What::Read { index, applied, basis, .. } => {
-            format!("{} at index {index}, applied {applied}", basis_words(*basis))
+            format!("{} at index {index}, applied index {applied}", basis_words(*basis))
         }
         What::Send { to, message, term, ok, .. } => {
             format!("{}{} to {}, term {term}", message.word(), yes_or_no(*ok), names.get(*to))
@@ -116,7 +116,7 @@ pub(super) fn what(what: &What, names: &Names) -> String {
             format!("{} from {}, term {term}", message.word(), names.get(*from))
         }
         What::Health { commit, messages, .. } => {
-            format!("health: committed up to {commit}, {messages} messages sent")
+            format!("health report: committed up to {commit}, {messages} messages sent")
         }
     }
 }
@@ -138,11 +138,11 @@ fn role_word(role: Role) -> &'static str {
 
 fn by_words(by: By) -> &'static str {
     match by {
-        By::Count => "counted itself",
-        By::Leader => "told by the leader",
-        By::Snapshot => "by a snapshot",
-        By::Start => "known at the start",
-        By::Other => "in a way of a later version",
+        By::Count => "by counting replicas",
+        By::Leader => "as reported by the leader",
+        By::Snapshot => "from a snapshot",
+        By::Start => "known at startup",
+        By::Other => "for a reason that this version of Squall does not recognize",
     }
 }
 
@@ -150,7 +150,7 @@ fn stage_word(stage: Stage) -> &'static str {
     match stage {
         Stage::Appended => "appended",
         Stage::Committed => "committed",
-        Stage::Truncated => "back after a truncation",
+        Stage::Truncated => "restored after a truncation",
         Stage::Other => "set",
     }
 }
@@ -165,8 +165,8 @@ fn outcome_word(outcome: Outcome) -> &'static str {
 
 fn basis_words(basis: Basis) -> &'static str {
     match basis {
-        Basis::ReadIndex => "a read by read index",
-        Basis::Lease => "a read by lease",
+        Basis::ReadIndex => "a ReadIndex read",
+        Basis::Lease => "a lease read",
         Basis::Local => "a local read",
         Basis::Other => "a read",
     }

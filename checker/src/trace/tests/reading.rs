@@ -93,9 +93,9 @@ fn garbage_is_refused_with_its_line_and_what_stands_before_it_is_kept() {
     assert_eq!(n_events(&traces), 1);
     let (node, error) = traces.errors().next().expect("an error");
     assert_eq!((node, error.line), ("n1", 2));
-    check_error("[1]\n", "line 1: this is not an event of a trace: expected a JSON object");
-    check_error("\n", "line 1: this is not an event of a trace: expected a JSON object");
-    check_error("{}\n", "line 1: this is not an event of a trace: missing field `node`");
+    check_error("[1]\n", "line 1: the line is not a valid trace event: expected a JSON object");
+    check_error("\n", "line 1: the line is not a valid trace event: expected a JSON object");
+    check_error("{}\n", "line 1: the line is not a valid trace event: missing field `node`");
     assert_eq!(read(b"\xff\xfe\n{\n").errors().count(), 1);
 }
 
@@ -107,21 +107,24 @@ fn missing_and_doubled_lines_are_noticed() {
         let kept = lines.iter().enumerate().filter(|(place, _)| *place != gone);
         kept.map(|(_, line)| format!("{line}\n")).collect::<String>()
     };
-    check_error(&without(0), "line 1: incarnation 1 does not begin with its `start`");
-    check_error(&without(2), "line 3: incarnation 2 does not begin with its `start`");
-    check_error(&without(3), "line 4: event 2 follows event 0; lines are missing or repeated");
+    check_error(&without(0), "line 1: incarnation 1 does not begin with a `start` event");
+    check_error(&without(2), "line 3: incarnation 2 does not begin with a `start` event");
+    check_error(&without(3), "line 4: event 2 follows event 0; lines are missing or duplicated");
     check_error(
         &format!("{text}{}\n", lines[4]),
-        "line 6: event 2 follows event 2; lines are missing or repeated",
+        "line 6: event 2 follows event 2; lines are missing or duplicated",
     );
-    check_error(&format!("{text}{}\n", lines[0]), "line 6: incarnation 1 follows incarnation 2");
+    check_error(
+        &format!("{text}{}\n", lines[0]),
+        "line 6: incarnations are out of sequence: 1 follows 2",
+    );
 }
 
 #[test]
 fn lines_and_operations_of_others_are_refused() {
     let text = text();
     let others = text.replace(r#""node":"n1","r""#, r#""node":"n2","r""#);
-    check_error(&others, "line 1: the event is of node `n2`");
+    check_error(&others, "line 1: the event belongs to another node, `n2`");
     for hostile in ["n2/2/1", "n1/1/1", "n1/2", "n1/2/x", "n1/2/1/1", "", "\\u001b[31m"] {
         let shown = hostile.replace("\\u001b", "\\u{1b}");
         check_error(

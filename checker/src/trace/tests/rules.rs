@@ -327,10 +327,10 @@ fn the_first_breach_is_told_with_its_events_and_the_others_are_counted() {
     let text =
         format!("{}: {}\n{}", violation.rule, violation.message, violation.evidence.join("\n"));
     insta::assert_snapshot!(text, @"
-    trace K1: a put of key `k` was answered ok with W=2, but version 1@n1.1.1 was durable on 1 of the replicas that acknowledged it
-    n1, line 4, at 0.003 s: put of key `k` is ok, version 1@n1.1.1, acknowledged by n1, n2
-    only later: n2, line 2, at 0.007 s: key `k` version 1@n1.1.1, value `17`, durable
-    the rule is broken 2 times in all; this is the first
+    trace K1: a put of key `k` succeeded with W=2, but version 1@n1.1.1 was durable on only 1 of the replicas that acknowledged it
+    n1, line 4, at 0.003 s: put of key `k` completes as ok, version 1@n1.1.1, acknowledged by n1, n2
+    durable too late: n2, line 2, at 0.007 s: key `k` version 1@n1.1.1, value `17`, durable
+    this is the first of 2 violations of this rule
     ");
 }
 

@@ -108,7 +108,7 @@ fn k10_a_replica_holds_what_a_client_asked_for() {
     let violations = broken(&traces(SOUND, UNASKED));
     assert_eq!(
         violations[0].message,
-        "n2 holds version 1@n1.1.1 of key `j`, which n1 never made for a client"
+        "n2 holds version 1@n1.1.1 of key `j`, but n1 never created that version for a client request"
     );
 }
 

@@ -72,7 +72,10 @@ fn t15_a_leader_is_there_soon_after_the_heal() {
     let violations = deposed.violations(&calm(100, 10_000));
     assert_eq!(names(&violations), ["trace T15"]);
     assert_eq!(violations[0].promise, Promise::Liveness);
-    assert_eq!(violations[0].message, "no node was leader within 5000 ms after the last heal");
+    assert_eq!(
+        violations[0].message,
+        "the cluster had no leader within 5000 ms after the last fault was healed"
+    );
     assert_eq!(
         names(&deposed.violations(&calm(5, 10_000))),
         ["trace T15"],
@@ -96,7 +99,7 @@ fn t15_spare_nodes_are_no_part_of_the_majority_but_one_of_them_may_lead() {
         rules.violations(&conditions).into_iter().map(|violation| violation.message).collect()
     };
     let spares = ["n4", "n5", "n6", "n7"];
-    let no_leader = "no node was leader within 5000 ms after the last heal";
+    let no_leader = "the cluster had no leader within 5000 ms after the last fault was healed";
     assert_eq!(messages(&rules, &spares), [no_leader]);
     let of_seven = messages(&rules, &[]);
     assert!(
@@ -115,7 +118,7 @@ fn t15_live_voters_catch_up() {
     assert_eq!(names(&violations), ["trace T15"]);
     assert_eq!(
         violations[0].message,
-        "n3 had applied index 0 only, 5000 ms after the last heal, although index 2 was committed before it"
+        "n3 had applied entries only up to index 0 by 5000 ms after the last fault was healed, although index 2 was committed before the heal"
     );
     let caught_up = calm_story(
         "n3 append 1.1 noop\n n3 append 2.1 a\n n3 commit 2.1 leader 1\n n3 apply 1.1 noop\n n3 apply 2.1 a c1:1",
@@ -141,10 +144,7 @@ fn a_node_that_stays_away_bounds_the_memory_and_is_told_of() {
     assert_eq!(names(&rules.violations(&settled())), [""; 0]);
     assert!(rules.machine.slots.get(100).is_none());
     let [note] = &rules.notes()[..] else { panic!() };
-    assert!(
-        note.starts_with("a node stayed behind for so long that what it did up to index "),
-        "{note}"
-    );
+    assert!(note.starts_with("a node lagged so far behind that its events up to index "), "{note}");
 }
 
 /// n1 leads n2, and n3 if all three take part, through so many entries.

@@ -79,7 +79,7 @@ fn a_tail_that_somebody_cut_off_is_noticed_by_what_the_node_sent() {
             |node, text| Some(if node == "n2" { head(text, kept) } else { text.to_owned() }),
             &["trace T2"],
             &[
-                "n2: lines at the end of incarnation 1 are missing: n1, line 9, received a message that no line says was sent",
+                "n2: the last lines of incarnation 1 are missing: n1 received a message (line 9 of its trace) for which no send was recorded",
             ],
         );
     }
@@ -87,7 +87,7 @@ fn a_tail_that_somebody_cut_off_is_noticed_by_what_the_node_sent() {
         |node, text| Some(if node == "n1" { head(text, 4) } else { text.to_owned() }),
         &["trace T2"],
         &[
-            "n1: lines at the end of incarnation 1 are missing: n2, line 9, received a message that no line says was sent",
+            "n1: the last lines of incarnation 1 are missing: n2 received a message (line 9 of its trace) for which no send was recorded",
         ],
     );
 }
@@ -98,7 +98,7 @@ fn a_node_without_a_trace_is_missed_by_those_it_spoke_to() {
         |node, text| (node != "n1").then(|| text.to_owned()),
         &["trace T2"],
         &[
-            "n1: all lines of incarnation 1 are missing: n2, line 9, received a message that no line says was sent",
+            "n1: all lines of incarnation 1 are missing: n2 received a message (line 9 of its trace) for which no send was recorded",
         ],
     );
     check_damaged(|node, text| (node != "n3").then(|| text.to_owned()), &[], &[]);
@@ -116,7 +116,7 @@ fn garbage_ends_a_nodes_trace_and_the_rest_is_judged() {
     check_damaged(
         |node, text| Some(if node == "n2" { garbage(text) } else { text.to_owned() }),
         &["trace T2"],
-        &["n2: line 5: this is not an event of a trace: expected a JSON object"],
+        &["n2: line 5: the line is not a valid trace event: expected a JSON object"],
     );
 }
 
@@ -128,7 +128,7 @@ fn a_gap_ends_a_nodes_trace_and_the_rest_is_judged() {
     check_damaged(
         |node, text| Some(if node == "n2" { gap(text) } else { text.to_owned() }),
         &["trace T2"],
-        &["n2: line 3: event 3 follows event 1; lines are missing or repeated"],
+        &["n2: line 3: event 3 follows event 1; lines are missing or duplicated"],
     );
 }
 
@@ -141,7 +141,7 @@ fn a_clock_that_goes_back_is_told_and_rules_on_time_are_not_asked() {
     assert_eq!(told(&texts, &settled()), (vec!["trace T9"], vec![]));
     let text = texts.get_mut("n2").expect("a node of the story");
     *text = text.replace("\"mono_ns\":14000000", "\"mono_ns\":4000000");
-    let doubt = "n2: its clock went back by 8000000 ns at line 6: no rule on time was asked of it";
+    let doubt = "n2: the node's clock went back by 8000000 ns at line 6, so rules that depend on timing were not checked for this node";
     assert_eq!(told(&texts, &settled()), (vec![], vec![doubt.to_owned()]));
 }
 
@@ -156,8 +156,8 @@ fn a_message_that_came_before_it_left_shows_clocks_that_disagree() {
     assert_eq!(
         said,
         [
-            "n1: a message sent to n2 came 500000 ns before it left, by their clocks: no rule on time was asked of it",
-            "n2: a message received from n1 came 500000 ns before it left, by their clocks: no rule on time was asked of it"
+            "n1: according to the nodes' clocks, a message sent to n2 arrived 500000 ns before it was sent, so rules that depend on timing were not checked for this node",
+            "n2: according to the nodes' clocks, a message received from n1 arrived 500000 ns before it was sent, so rules that depend on timing were not checked for this node"
         ]
     );
 }

@@ -46,21 +46,21 @@ fn refuses_what_is_no_event_with_a_reason() {
     for (line, reason) in [
         ("", "expected a JSON object"),
         ("[1]", "expected a JSON object"),
-        ("{", "expected the name of a field"),
+        ("{", "expected a field name"),
         (r#"{"kind":"hard""#, "expected `,` or `}`"),
-        (r#"{"kind":"hard","term":4} x"#, "something follows the object"),
+        (r#"{"kind":"hard","term":4} x"#, "unexpected characters after the JSON object"),
         (r#"{"kind":"hard"}"#, "the field `term` is missing"),
-        (r#"{"kind":"hard","term":"4"}"#, "expected a whole number"),
+        (r#"{"kind":"hard","term":"4"}"#, "expected an integer"),
         (r#"{"kind":"hard","term":4,"vote":7}"#, "expected a string"),
-        (r#"{"kind":"hard","term":-4}"#, "expected a whole number"),
-        (r#"{"kind":"hard","term":04}"#, "a number that is none"),
+        (r#"{"kind":"hard","term":-4}"#, "expected an integer"),
+        (r#"{"kind":"hard","term":04}"#, "invalid number"),
         (
             r#"{"kind":"append","index":0,"term":1,"digest":"0123456789abcdef"}"#,
-            "the field `index` is not an index",
+            "the field `index` is not a valid log index",
         ),
         (
             r#"{"kind":"append","index":1,"term":1,"digest":"0123456789ABCDEF"}"#,
-            "a hash is not 16 lower hex digits",
+            "expected a hash of 16 lowercase hex digits",
         ),
         (
             r#"{"kind":"role","role":"leader","term":1,"last":[1]}"#,
@@ -68,19 +68,19 @@ fn refuses_what_is_no_event_with_a_reason() {
         ),
         (
             r#"{"kind":"send","to":"n2","id":"n1","m":"vote","term":1}"#,
-            "the field `id` names no message",
+            "the field `id` is not a valid message id",
         ),
         (r#"{"term":1}"#, "the field `kind` is missing"),
-        (r#"{"kind":"x","a":["#, "a list or an object without an end"),
-        (r#"{"kind":"x","a":[}]}"#, "a list or an object that is none"),
-        ("{\"kind\":\"a\u{1}\"}", "a control character in a text"),
-        (r#"{"kind":"\x"}"#, "a text with a wrong escape"),
-        (r#"{"kind":"\"#, "a text without an end"),
+        (r#"{"kind":"x","a":["#, "unterminated array or object"),
+        (r#"{"kind":"x","a":[}]}"#, "invalid array or object"),
+        ("{\"kind\":\"a\u{1}\"}", "a string contains a control character"),
+        (r#"{"kind":"\x"}"#, "a string contains an invalid escape sequence"),
+        (r#"{"kind":"\"#, "unterminated string"),
         (r#"{"kind":tru}"#, "expected a value"),
     ] {
         assert_eq!(read(line), Err(reason), "{line}");
     }
-    assert_eq!(Line::read(b"{\"a\":\"\xff\"}").err(), Some("the line is not UTF-8"));
+    assert_eq!(Line::read(b"{\"a\":\"\xff\"}").err(), Some("the line is not valid UTF-8"));
 }
 
 #[test]

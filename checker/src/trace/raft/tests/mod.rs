@@ -114,7 +114,7 @@ fn a_violation_is_told_with_its_rule_its_two_events_and_what_is_around_it() {
         format!("{}: {}\n{}", violation.rule, violation.message, violation.evidence.join("\n"));
     insta::assert_snapshot!(text, @"
     trace T2: n2 voted twice in term 1: for n1 and for n3
-    one vote: a member votes once per term, durably before it says so, across restarts too
+    single vote: a member votes at most once per term, even across restarts, and persists its vote before granting it
     n2, line 2, at 0.002 s: vote for n1 in term 1 is durable
     n2, line 9, at 0.019 s: vote for n3 in term 1 is durable
     ");
