@@ -142,8 +142,7 @@ impl Known {
         Some(Broken {
             rule: Rule::OutOfOrder,
             message: format!(
-                "revisions went backwards: change feeds delivered {}, although it was written \
-                 after {}",
+                "change feeds delivered revisions out of order: {} was written after {}",
                 words::event(context, lower.item(context)),
                 words::event(context, higher.item(context))
             ),

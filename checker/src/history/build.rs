@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "while another is open")]
+    #[should_panic(expected = "while another one is still pending")]
     fn a_process_does_one_thing_at_a_time() {
         let mut builder = HistoryBuilder::new(header());
         builder.operation(&line(1, EventType::Invoke, 1, "read", LineValue::Null));

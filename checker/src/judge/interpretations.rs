@@ -198,8 +198,8 @@ fn judge_one(
         Some((Elements::Returned, returned)) => {
             let mut judgement = judged(&returned);
             judgement.notes.push(
-                "the values that adds returned were treated as the elements, because dequeues or \
-                 reads returned those values"
+                "the return value of each add or enqueue was treated as its element, because \
+                 later reads or dequeues returned those values"
                     .to_owned(),
             );
             judgement
@@ -209,8 +209,8 @@ fn judge_one(
             if asked.verdict == returned.verdict {
                 return asked;
             }
-            let what = "adds returned values that may or may not be the added elements (record only the \
-                 element to avoid this)";
+            let what = "add or enqueue operations returned values that may or may not be the added \
+                 elements (record only the element to avoid this)";
             let ways = [
                 ("the arguments as elements".to_owned(), &asked),
                 ("the return values as elements".to_owned(), &returned),

@@ -144,18 +144,19 @@ mod tests {
         assert_eq!(verdict, Verdict::Invalid);
         assert_eq!(
             findings[0].message,
-            "17 was acknowledged and is lost: a later read of key `k` shows neither 17 nor a value that may have replaced it"
+            "17 was acknowledged but lost: a later read of key `k` returned neither 17 nor a \
+             value that may have replaced it"
         );
         assert_eq!(
             findings[0].evidence,
             [
-                "process 0 had the write of 17 from 0.001 s to 0.002 s, line 2",
-                "process 1 had the read of [] from 0.003 s to 0.004 s, line 4"
+                "process 0 invoked a write of 17 at 0.001 s, which returned at 0.002 s (line 2)",
+                "process 1 invoked a read of [] at 0.003 s, which returned at 0.004 s (line 4)"
             ]
         );
         let (verdict, findings) = judged(HEADER, "[17,18]");
         assert_eq!(verdict, Verdict::Invalid);
-        assert!(findings[0].message.contains("shows 18, which no write"));
+        assert!(findings[0].message.contains("returned 18, which no write"));
     }
 
     /// Two writes, at all times on a small grid, and a read of both values after them. A store whose writes

@@ -51,20 +51,23 @@ fn only(lines: &[&str]) -> String {
 #[test]
 fn revisions_do_not_fall() {
     let found = only(&[OPEN, OPENED, "#1@2", "#3@4", "#2@3", "#4@5"]);
-    assert!(found.contains("`a` = 2 at revision 3 came after revision 4"), "{found}");
+    assert!(found.contains("`a` = 2 at revision 3 arrived after revision 4"), "{found}");
 }
 
 #[test]
 fn nothing_comes_that_is_older_than_what_was_asked_for() {
     let found = only(&[r#""f":"watch","from":3"#, OPENED, "#1@2", "#2@3"]);
-    assert!(found.contains("was asked for what comes from revision 3 on"), "{found}");
+    assert!(found.contains("although the subscription started at revision 3"), "{found}");
 }
 
 #[test]
 fn the_order_of_a_feed_is_the_order_of_time() {
     // Revisions rise, but the change that they name first was made last.
     let found = only(&[OPEN, OPENED, "#2@2", "#1@3"]);
-    assert!(found.contains("after a change that began when it was in force already"), "{found}");
+    assert!(
+        found.contains("took effect before another write was invoked, but arrived after"),
+        "{found}"
+    );
     let found = only(&[OPEN, OPENED, "#2", "#1"]);
     assert!(found.contains("`a` = 1"), "{found}");
 }
@@ -98,7 +101,7 @@ fn an_event_that_another_feed_showed_is_owed() {
     let feed = with_feed(&[OPEN, OPENED, "#1@2", "#2@3", "#3@5"]);
     let found = broken(&format!("{feed}{unknown}{other}"));
     assert!(
-        found[0].contains("lost `b` = 9 at revision 4, which the feed of x showed"),
+        found[0].contains("lost `b` = 9 at revision 4, which the change feed of x delivered"),
         "{found:?}"
     );
     assert_eq!(broken(&format!("{feed}{unknown}")), Vec::<String>::new());
@@ -107,12 +110,12 @@ fn an_event_that_another_feed_showed_is_owed() {
 #[test]
 fn none_is_invented() {
     let found = only(&[OPEN, OPENED, "#1@2", "#77@3", "#2@4"]);
-    assert!(found.contains("`a` = 77 at revision 3, which nobody wrote"), "{found}");
+    assert!(found.contains("`a` = 77 at revision 3, which no client wrote"), "{found}");
     let failed = r#"{"time":12,"type":"invoke","process":1,"f":"write","key":"a","value":9}
 {"time":13,"type":"fail","process":1,"f":"write","key":"a","value":9}
 "#;
     let found = broken(&format!("{failed}{}", with_feed(&[OPEN, OPENED, "#9@2"])));
-    assert!(found[0].contains("which certainly failed"), "{found:?}");
+    assert!(found[0].contains("although that write definitely failed"), "{found:?}");
 }
 
 #[test]
@@ -121,7 +124,7 @@ fn a_transaction_is_not_split() {
     let (one, two) = (r#"{"key":"a","value":1,"revision":2}"#, r#"{"key":"b","revision":2}"#);
     let (first, second) = (message(one), message(two));
     let found = only(&[OPEN, OPENED, &first, &second]);
-    assert!(found.contains("one transaction, revision 2, in two messages"), "{found}");
+    assert!(found.contains("one transaction (revision 2) across two messages"), "{found}");
     let whole = message(&format!("{one},{two}"));
     assert_eq!(broken(&with_feed(&[OPEN, OPENED, &whole])), Vec::<String>::new());
     // Who writes a line for each event says nothing of messages.
@@ -133,7 +136,7 @@ fn a_transaction_is_not_split() {
 #[test]
 fn nothing_old_comes_after_a_bookmark() {
     let found = only(&[OPEN, OPENED, "#1@2", r#""bookmark":{"revision":4}"#, "#2@3"]);
-    assert!(found.contains("only after its bookmark at 4"), "{found}");
+    assert!(found.contains("after its bookmark at revision 4"), "{found}");
 }
 
 #[test]
@@ -143,7 +146,7 @@ fn every_acknowledged_change_arrives_in_the_end() {
     let line = format!("{{\"time\":9000000000,\"type\":\"feed\",\"process\":\"w\",{closed}}}\n");
     let found = broken(&format!("{late}{line}"));
     assert_eq!(found.len(), 1, "{found:?}");
-    assert!(found[0].contains("never showed `a` = 5"), "{found:?}");
+    assert!(found[0].contains("never delivered `a` = 5"), "{found:?}");
     let history = History::read(format!("{late}{line}").as_bytes()).expect("a history");
     let found = findings(&history, true, Some("the harness itself stalled for 900 ms"));
     assert_eq!(found[0].verdict, Verdict::Unknown);
@@ -156,7 +159,7 @@ fn two_feeds_show_the_same() {
     let other = r#"{"time":200,"type":"feed","process":"x","event":{"key":"a","value":2,"revision":2}}
 "#;
     let found = broken(&format!("{}{other}", with_feed(&[OPEN, OPENED, "#1@2"])));
-    assert!(found[0].contains("two feeds differ in what `a` was changed to at revision 2"));
+    assert!(found[0].contains("two change feeds disagree on the value of `a` at revision 2"));
 }
 
 #[test]
@@ -178,7 +181,7 @@ fn a_feed_has_the_order_of_reads() {
         )
     };
     let found = broken(&format!("{text}{}{}", event(21, 1), event(22, 2)));
-    assert!(found[0].contains("has another order than reads"), "{found:?}");
+    assert!(found[0].contains("disagrees with reads on the order of changes"), "{found:?}");
     assert_eq!(broken(&format!("{text}{}{}", event(21, 2), event(22, 1))), Vec::<String>::new());
 }
 
@@ -205,7 +208,7 @@ fn feeds_without_revisions_are_compared_with_each_other() {
     assert_eq!(found(&[2, 1, 3]), Vec::<String>::new());
     assert_eq!(found(&[1, 3]), Vec::<String>::new());
     assert!(found(&[1, 2])[0].contains("in different orders"));
-    assert!(found(&[2, 3])[0].contains("lost `a` = 1, which the feed of v showed"));
+    assert!(found(&[2, 3])[0].contains("lost `a` = 1, which the change feed of v delivered"));
 }
 
 #[test]

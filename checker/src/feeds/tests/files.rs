@@ -34,14 +34,14 @@ macro_rules! data {
 fn small_files_get_their_verdicts() {
     for (text, verdict, words) in [
         (data!("txn-lost"), Invalid, "lost `a` = 2"),
-        (data!("txn-invented"), Invalid, "which certainly failed"),
+        (data!("txn-invented"), Invalid, "although that write definitely failed"),
         (data!("per-key-lost"), Invalid, "lost `k` = 2"),
-        (data!("coalesced-last-never-came"), Invalid, "never showed `k` ="),
+        (data!("coalesced-last-never-came"), Invalid, "never delivered `k` ="),
         (data!("delete-lost"), Invalid, "lost the delete of `k`"),
-        (data!("delete-invented"), Invalid, "which nobody asked for"),
+        (data!("delete-invented"), Invalid, "which no client requested"),
         (data!("compacted-hides-loss"), Invalid, "lost `k` = 2"),
-        (data!("event-before-its-write"), Invalid, "before its write was invoked"),
-        (data!("first-event-invented"), Invalid, "999 at revision 11, which nobody wrote"),
+        (data!("event-before-its-write"), Invalid, "before that write was invoked"),
+        (data!("first-event-invented"), Invalid, "999 at revision 11, which no client wrote"),
         (data!("keys-match-nothing"), Unknown, "no event has a key that a client used"),
         (data!("healthy-same-lsn"), Valid, "2 events"),
         (data!("healthy-values-wrapped"), Unknown, "valid with `--values alike`"),
@@ -96,13 +96,13 @@ fn the_option_decides_whether_another_spelling_is_the_same_value() {
         let text = sequential("", &steps);
         assert_judged(&text, Unknown, "`--values alike`");
         assert_with(&with(Spellings::Alike), &text, Valid, "3 events");
-        assert_with(&with(Spellings::Exact), &text, Invalid, "nobody wrote");
+        assert_with(&with(Spellings::Exact), &text, Invalid, "no client wrote");
         steps[1].1.clear();
         assert_judged(&sequential("", &steps), Invalid, "");
     }
     // One event has the value as it was written, so the other one is damaged.
     let steps = [write("1", "1"), write("2", r#"{"v":2}"#)];
-    assert_judged(&sequential("", &steps), Invalid, "nobody wrote");
+    assert_judged(&sequential("", &steps), Invalid, "no client wrote");
 }
 
 #[test]
@@ -129,12 +129,16 @@ fn what_was_not_compared_is_said() {
     let append =
         (r#""f":"append","key":"l","value":"x""#.to_owned(), r#""key":"l","value":"x""#.into());
     let text = sequential("", std::slice::from_ref(&append));
-    assert_judged(&text, Unknown, "feeds were compared with no write");
+    assert_judged(&text, Unknown, "no change feed event could be matched to a write");
     let text = sequential("", &[write("1", "1"), append]);
-    assert_judged(&text, Valid, "not compared with writes: 1 event of keys with other operations");
+    assert_judged(
+        &text,
+        Valid,
+        "not compared with writes: 1 event on keys with operations other than",
+    );
     let other = r#"{"time":50,"type":"feed","process":"x","event":{"key":"/k","value":1}}"#;
     let text = sequential("", &[write("1", "1")]) + other + "\n";
-    assert_judged(&text, Unknown, "the feed of x was compared with no write");
+    assert_judged(&text, Unknown, "the change feed of x could not be compared with any write");
 }
 
 #[test]
@@ -145,7 +149,7 @@ fn each_key_may_count_its_own_revisions_under_per_key() {
     };
     let steps = [("a", 1), ("a", 2), ("b", 1), ("a", 3), ("b", 2)].map(step);
     assert_judged(&sequential("per-key", &steps), Valid, "5 events");
-    assert_judged(&sequential("", &steps), Invalid, "went back in time");
+    assert_judged(&sequential("", &steps), Invalid, "revisions out of order");
 }
 
 #[test]
@@ -154,12 +158,12 @@ fn deletes_and_repeated_values_are_counted_in_a_history_too_large_to_search() {
     let mut steps: Vec<_> = (0..200).map(|n| write(value(n), value(n))).collect();
     steps.push(write("9", "9"));
     for promises in ["", "at-least-once per-key"] {
-        assert_judged(&sequential(promises, &steps), Valid, "by counts and times only");
+        assert_judged(&sequential(promises, &steps), Valid, "only by count and timing");
     }
     for (index, shown, words) in [
         (100, None, "lost `k` = 2"),
         (101, None, "lost the delete of `k`"),
-        (100, Some("1"), "too often or out of order"),
+        (100, Some("1"), "too many times or out of order"),
     ] {
         let mut steps = steps.clone();
         steps[index].1 = shown.map_or(String::new(), |shown| write("", shown).1);

@@ -83,7 +83,8 @@ fn one_changed_byte_or_a_cut_is_an_error() {
     longer.push(0);
     assert_eq!(
         refused(&longer),
-        "this binary history cannot be read: something follows its end; use the JSON lines from which it was made"
+        "cannot read the binary history: there is extra data after the end of the history; use \
+         the JSON lines file that it was created from"
     );
 }
 
@@ -170,27 +171,37 @@ fn pairs_of_pairs_cannot_spell_an_endless_value() {
     for _ in 0..100 {
         value = history.values.pair_of(value, value);
     }
-    assert!(refused(&bytes_of(&history)).contains("a value is far longer than the file"));
+    assert!(
+        refused(&bytes_of(&history))
+            .contains("a value expands to far more than the size of the file")
+    );
 }
 
 #[test]
 fn an_operation_beyond_the_last_line_is_damage() {
     let mut history = histories(50).find(|history| !history.operations.is_empty()).unwrap();
     history.operations[0].invoke_line = 0x0306_0000;
-    assert!(refused(&bytes_of(&history)).contains("an operation is on a line that the history"));
+    assert!(
+        refused(&bytes_of(&history))
+            .contains("an operation's line number is past the end of the history")
+    );
 }
 
 #[test]
 fn a_length_that_was_told_takes_no_memory() {
     let mut bytes = bytes_of(&History::default());
     bytes[12..20].copy_from_slice(&u64::MAX.to_le_bytes());
-    assert!(refused(&bytes).contains("it is cut"));
+    assert!(refused(&bytes).contains("the file is truncated"));
     // As many marks as a number can tell, and none comes.
     let mut bytes = bytes_of(&History::default());
     let marks = 12 + 16 + 24 + 4;
     bytes[marks..marks + 8].copy_from_slice(&u64::MAX.to_le_bytes());
     with_checksums(&mut bytes);
-    assert!(refused(&bytes).contains("a mark is no event"), "{}", refused(&bytes));
+    assert!(
+        refused(&bytes).contains("a nemesis or harness event is invalid"),
+        "{}",
+        refused(&bytes)
+    );
 }
 
 #[test]

@@ -149,15 +149,16 @@ fn a_refused_fault_is_reported_as_refused() {
     };
     assert!(
         answered("n1 refused: unhealthy cluster")
-            .contains("the store refused the request of fault 1")
+            .contains("the store rejected the request made by fault 1")
     );
-    assert!(!answered("n1 did not say: connection refused").contains("refused"));
+    let unanswered = answered("n1 did not say: connection refused");
+    assert!(!unanswered.contains("rejected") && !unanswered.contains("refused"));
 }
 
 #[test]
 fn a_node_without_a_client_port_needs_no_final_read() {
     let mut story = good_but(|story| story.final_reads.truncate(2));
-    assert_eq!(vacuous(&story), "node n3 is alive but answered no final read");
+    assert_eq!(vacuous(&story), "node n3 is running but did not respond to any final read");
     story.finding(WITHOUT_CLIENTS, 2_900, json!(["n3"]));
     valid(&story);
 }

@@ -83,13 +83,13 @@ fn a_write_that_was_acknowledged_wrote_what_it_was_asked_to() {
     for answer in ["nil", "true", "\"OK\"", "5"] {
         let write = format!("w 1 5>{answer}");
         strictly(&["r 1 ?nil", &write, "r 1 ?5"], "", Valid, "holds");
-        strictly(&[&write, "r 1 ?nil"], "", Invalid, "is broken");
-        strictly(&[&write, "r 1 ?0"], "--init 0", Invalid, "is broken");
+        strictly(&[&write, "r 1 ?nil"], "", Invalid, "is violated");
+        strictly(&[&write, "r 1 ?0"], "--init 0", Invalid, "is violated");
     }
     strictly(&["append 1 5>true", "r 1 ?[5]"], "--init nil", Valid, "holds");
     // The value before, a count of rows, or what the store made of it.
     for seen in ["r 1 ?5", "r 1 ?7"] {
-        strictly(&["r 1 ?nil", "w 1 5>7", seen], "", Unknown, "answered with another value");
+        strictly(&["r 1 ?nil", "w 1 5>7", seen], "", Unknown, "returned a different value");
     }
     strictly(&["r 1 ?nil", "w 1 ?7", "r 1 ?7"], "", Valid, "holds");
 }
@@ -97,21 +97,26 @@ fn a_write_that_was_acknowledged_wrote_what_it_was_asked_to() {
 #[test]
 fn a_delete_is_judged_only_where_it_takes_the_whole_key_away() {
     strictly(&["r 1 ?0", "delete 1", "r 1 ?nil"], "--init 0", Valid, "holds");
-    strictly(&["w 1 5", "delete 1", "r 1 ?5"], "--init 0", Invalid, "is broken");
-    strictly(&["W 1 5", "DELETE 1", "r 1 ?5"], "", Invalid, "is broken");
-    strictly(&["append 1 1; append 1 2", "remove 1 1", "r 1 ?[2]"], "", Unknown, "names a value");
-    strictly(&["w 1 5", "delete 1 ?false", "r 1 ?5"], "", Unknown, "may have been refused");
-    strictly(&["w 1 5", "delete 1 ?true", "r 1 ?5"], "", Invalid, "is broken");
+    strictly(&["w 1 5", "delete 1", "r 1 ?5"], "--init 0", Invalid, "is violated");
+    strictly(&["W 1 5", "DELETE 1", "r 1 ?5"], "", Invalid, "is violated");
+    strictly(
+        &["append 1 1; append 1 2", "remove 1 1", "r 1 ?[2]"],
+        "",
+        Unknown,
+        "specifies a value",
+    );
+    strictly(&["w 1 5", "delete 1 ?false", "r 1 ?5"], "", Unknown, "may have been rejected");
+    strictly(&["w 1 5", "delete 1 ?true", "r 1 ?5"], "", Invalid, "is violated");
 }
 
 #[test]
 fn a_list_may_have_begun_with_elements_whichever_model_is_named() {
     let deleted = ["r 1 ?[2]", "delete 1", "r 1 ?nil"];
     strictly(&deleted, "", Unknown, "`--init nil`");
-    strictly(&deleted, "--init nil", Invalid, "is broken");
+    strictly(&deleted, "--init nil", Invalid, "is violated");
     let grown = transactions(&["r 1 ?[9]", "append 1 1", "r 1 ?[9,1]"]);
     check(&grown, "--model list-append", Unknown, "`--init nil`");
-    check(&grown, "--model list-append --init nil", Invalid, "nobody wrote");
+    check(&grown, "--model list-append --init nil", Invalid, "a value that was never written");
 }
 
 #[test]
@@ -125,13 +130,13 @@ fn increments_return_the_old_numbers_the_new_ones_or_counts() {
     let rows = ["inc 1 5>1", "inc 1 5>1", "r 1 ?10"];
     strictly(&rows, "--init nil", Unknown, "`--model plain-counter`");
     strictly(&rows, "--init nil --model plain-counter", Valid, "holds");
-    strictly(&rows, "--init nil --model counter", Invalid, "is broken");
+    strictly(&rows, "--init nil --model counter", Invalid, "is violated");
 }
 
 #[test]
 fn a_read_that_several_writes_explain_keeps_its_place_in_its_transaction() {
     let of = |reads| transactions(&["w 1 1", "w 1 1", reads]);
-    check(&of("r 1 ?1; r 1 ?nil"), "--level rc", Invalid, "is broken");
+    check(&of("r 1 ?1; r 1 ?nil"), "--level rc", Invalid, "is violated");
     check(&of("r 1 ?nil; r 1 ?1"), "--level rc", Valid, "holds");
 }
 
@@ -143,9 +148,9 @@ fn a_long_cycle_has_a_proof() {
         transactions(&each.iter().map(String::as_str).collect::<Vec<_>>())
     };
     let skew = ring(&|key, next| format!("r {key} ?nil; w {next} 1"));
-    check(&skew, "--level ser", Invalid, "is broken");
+    check(&skew, "--level ser", Invalid, "is violated");
     let reads = ring(&|key, next| format!("r {key} ?[1]; append {next} 1"));
-    check(&reads, "--level pl-2", Invalid, "is broken");
+    check(&reads, "--level pl-2", Invalid, "is violated");
 }
 
 #[test]
@@ -172,7 +177,7 @@ fn naming_the_model_never_gives_less() {
     check(&edn(&[read("4"), read("5")]), "--model counter --init 4", Invalid, "");
     check(&edn(&[add("2", "2"), read("[7]")]), "--model set", Invalid, "");
     let invented = transactions(&["r 0 ?1; r 1 ?1", "r 0 ?1; r 1 ?nil"]);
-    check(&invented, "--model long-fork", Invalid, "nobody wrote");
+    check(&invented, "--model long-fork", Invalid, "a value that was never written");
     let append = |element| (0, "append", element, "ok", element);
     check(&edn(&[append("1"), append("2"), read("[1 2]")]), "--model list-append", Valid, "");
     check(&edn(&[append("1"), append("2"), read("[2 1]")]), "", Invalid, "");
@@ -195,7 +200,12 @@ fn a_number_that_equals_its_step_counts_where_others_are_results() {
 fn sizes_that_additions_return_are_not_taken_for_elements() {
     let add = |asked, answered| (0, "add", asked, "ok", answered);
     let read = |seen| (1, "read", "nil", "ok", seen);
-    check(&edn(&[add("1", "1"), add("9", "2"), read("[1 2]")]), "", Unknown, "may be the element");
+    check(
+        &edn(&[add("1", "1"), add("9", "2"), read("[1 2]")]),
+        "",
+        Unknown,
+        "may or may not be the added elements",
+    );
     check(&edn(&[add("1", "1"), add("9", "2"), read("[1 9]")]), "", Valid, "");
 }
 

@@ -116,7 +116,7 @@ fn what_additions_return_may_be_their_elements() {
     let open = [add("1", "2"), (2, "add", "2", "info", "nil"), (1, "read", "nil", "ok", "[2]")];
     let judgement = judged(&edn(&open), None, None, None);
     assert_eq!(judgement.verdict, Unknown);
-    assert!(message(&judgement).contains("record the element"), "{}", message(&judgement));
+    assert!(message(&judgement).contains("record only the element"), "{}", message(&judgement));
 }
 
 #[test]

@@ -235,7 +235,7 @@ fn a_field_counts_wherever_in_the_file_it_first_appears() {
     for text in long_files(r#""value":2,"nx":true,"zone":3"#, r#""value":2"#) {
         let judgement = check(&text, "");
         assert_eq!(judgement.verdict, Invalid, "{}", &text[..200]);
-        assert_eq!(judgement.notes, ["fields of unknown meaning were ignored: `zone`"]);
+        assert_eq!(judgement.notes, ["unrecognized fields were ignored: `zone`"]);
     }
     let [.., rows] = long_files(r#""value":2,"error":"timeout""#, r#""value":1"#);
     assert_eq!(check(&rows, "").verdict, Valid);
@@ -259,7 +259,7 @@ fn strict_refuses_what_is_neither_understood_nor_ignored() {
         assert_eq!(strictly(operations, item), Ok(Valid), "{item}");
     }
     let ignored = check(&file(&[PUT, r#"debug "value":1"#, GET]), "ignore=debug");
-    assert_eq!(ignored.notes, ["1 `debug` operation was left out, as `--fields` asks"]);
+    assert_eq!(ignored.notes, ["1 `debug` operation was skipped, as specified by `--fields`"]);
     assert!(
         check_file(file(&[PUT]).as_bytes(), "ignore=debgu").unwrap_err().contains("no line has")
     );
@@ -315,6 +315,10 @@ fn a_witness_quotes_the_file() {
     let edn = "{:process 0 :type :invoke :f :write :value #{:a}} {:process 0 :type :ok :f :write}
         {:process 0 :type :invoke :f :read} {:process 0 :type :ok :f :read :value nil}";
     let witness = check(edn, "").witness.unwrap();
-    assert!(witness.sentence.starts_with("write #{:a} by"), "{}", witness.sentence);
+    assert!(
+        witness.sentence.starts_with("process 0 finished writing #{:a} at"),
+        "{}",
+        witness.sentence
+    );
     assert!(witness.text().contains("write #{:a}"), "{}", witness.text());
 }

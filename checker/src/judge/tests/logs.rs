@@ -21,7 +21,12 @@ fn leads(story: &mut Story, time_ms: u64, (node, group, term): (&str, Option<&st
 #[test]
 fn a_line_that_no_node_may_log_is_invalid_with_node_time_and_line() {
     let story = good_but(|story| never(story, 1_500, false));
-    check(&story, Invalid, Some(Class::Safety), "node n2 logged at 1.500 s: a RACE\\u{7}");
+    check(
+        &story,
+        Invalid,
+        Some(Class::Safety),
+        "node n2 logged a forbidden message at 1.500 s: a RACE\\u{7}",
+    );
     // A fault that may end a node explains what it says when it ends, and nothing else.
     let runs_on = good_but(|story| never(story, 1_500, true));
     check(&runs_on, Invalid, Some(Class::Safety), "node n2 logged");
@@ -55,7 +60,10 @@ fn two_leaders_of_one_term_are_noted_once_and_decide_only_if_somebody_says_so() 
     assert_eq!(of(&[("n1", Some("a"), 7), ("n2", Some("b"), 7)]), Vec::<String>::new());
     let two = of(&[("n1", Some("a"), 7), ("n2", Some("a"), 7), ("n3", Some("a"), 7)]);
     assert_eq!(two.len(), 1);
-    assert!(two[0].starts_with("two nodes led group a in term 7: n1 at 1.100 s and n2"), "{two:?}");
+    assert!(
+        two[0].starts_with("two nodes were leader of group a in term 7: n1 at 1.100 s and n2"),
+        "{two:?}"
+    );
 
     let deciding = good_but(|story| {
         for (node, time_ms) in [("n1", 1_100), ("n3", 1_200)] {
@@ -63,11 +71,21 @@ fn two_leaders_of_one_term_are_noted_once_and_decide_only_if_somebody_says_so() 
             story.finding("logged-leader", time_ms, value);
         }
     });
-    check(&deciding, Invalid, Some(Class::Safety), "two nodes led in term 7: n1 at 1.100 s");
+    check(
+        &deciding,
+        Invalid,
+        Some(Class::Safety),
+        "two nodes were leader in term 7: n1 at 1.100 s",
+    );
 }
 
 #[test]
 fn a_line_that_cannot_be_read_may_have_decided() {
     let story = good_but(|story| story.finding("logged-never", 1_500, json!({"node": 2})));
-    check(&story, Unknown, None, "`logged-never` of the harness, cannot be read");
+    check(
+        &story,
+        Unknown,
+        None,
+        "(event `logged-never` from the harness), so the checker may be missing",
+    );
 }

@@ -361,7 +361,8 @@ fn transactions_need_no_name_and_other_operations_do() {
         understand(register.as_bytes(), &ReadOptions::default(), None).unwrap_err().to_string();
     assert_eq!(
         error,
-        "line 1: this is not an operation of a history: it has no `f`, which says what it does: `read`, `write`"
+        "line 1: invalid operation: missing field `f`, which gives the operation's function, such \
+         as `read` or `write`"
     );
 }
 
@@ -478,7 +479,7 @@ fn a_counter_in_transactions_may_begin_with_any_number() {
     // Whatever it began with, one addition was lost.
     let lost = judged(&counted("[[:inc :c 8]]", "[[:inc :c 8]]"), None, None, None);
     let said = format!("{:?}", lost.findings);
-    assert!(lost.verdict == Unknown && said.contains("name it with `--level`"), "{said}");
+    assert!(lost.verdict == Unknown && said.contains("specify it with `--level`"), "{said}");
     assert_eq!(judged(&counted("[[:inc :c 1]]", "[[:inc :c 2]]"), None, None, None).verdict, Valid);
 }
 

@@ -52,10 +52,10 @@ fn check(judgement: &Judgement, verdict: Verdict, words: &str) {
 #[test]
 fn each_is_judged_by_its_own_model_and_named() {
     let all = judged(1, &[5], false);
-    check(&all, Valid, "3 workloads keep their promises: register, counter, set");
+    check(&all, Valid, "3 workloads satisfy their consistency models: register, counter, set");
     let counter = judged(2, &[5], false);
     check(&counter, Invalid, "counter: ");
-    check(&counter, Invalid, "2 workloads keep their promises: register, set");
+    check(&counter, Invalid, "2 workloads satisfy their consistency models: register, set");
     let witness = counter.witness.expect("a violation has a witness");
     assert!(witness.operations.iter().all(|operation| operation.process % 3 == 1));
     check(&judged(1, &[], false), Invalid, "set: ");
@@ -64,7 +64,7 @@ fn each_is_judged_by_its_own_model_and_named() {
 #[test]
 fn nothing_breaks_where_nothing_is_promised() {
     let counter = judged(2, &[5], true);
-    check(&counter, Valid, "nothing is promised of it");
+    check(&counter, Valid, "the store makes no guarantee for this workload");
     assert!(counter.witness.is_none());
     check(&judged(2, &[], true), Invalid, "set: ");
 }
@@ -81,6 +81,10 @@ fn a_header_that_leaves_a_client_without_its_workload_proves_nothing() {
     ] {
         let header =
             json!({"squall_history": 1, "workload": "mixed", "seats": seats, "parts": parts});
-        check(&by_header(header, 2, &[5]), Unknown, "do not name one workload for each client");
+        check(
+            &by_header(header, 2, &[5]),
+            Unknown,
+            "do not assign exactly one workload to each client",
+        );
     }
 }

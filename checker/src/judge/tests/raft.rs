@@ -98,16 +98,16 @@ fn a_broken_rule_that_was_seen_online_is_confirmed_by_the_traces() {
     assert!(judgement.findings.iter().all(|finding| finding.rule != "ending"), "{judgement:#?}");
     assert_eq!(
         judgement.notes,
-        [
-            "stopped at the first violation seen online, of trace T1, 11 ms after the last event that shows it, at 2.605 s"
-        ]
+        ["the run stopped at the first violation, which the online checker detected (rule: \
+             trace T1) 11 ms after the violation's last event at 2.605 s"]
     );
 }
 
 #[test]
 fn a_broken_rule_that_only_the_online_check_saw_is_unknown() {
     let judgement = judged(&stopped(), &elected("n1", "n2", 1, 1));
-    let message = "the online check saw a violation of trace T1 that this check does not find";
+    let message = "the online checker reported a violation (trace T1) that the offline checker does not \
+         confirm";
     assert_eq!((judgement.verdict, judgement.findings[0].message.as_str()), (Unknown, message));
 
     // A stale read of a client does not prove it either.
@@ -121,11 +121,12 @@ fn a_broken_rule_that_only_the_online_check_saw_is_unknown() {
 #[test]
 fn a_broken_rule_that_was_seen_online_is_unknown_where_the_traces_are_not_at_hand() {
     let judgement = judge(&History::read(stopped().text().as_bytes()).unwrap(), Traces::Missing);
-    let message = "the online check saw a violation of trace T1 that this check without the nodes' traces cannot find";
+    let message = "the online checker reported a violation (trace T1) that the offline checker cannot \
+         confirm without the node traces";
     assert_eq!((judgement.verdict, judgement.findings[0].message.as_str()), (Unknown, message));
     assert_eq!(
         judgement.findings[0].evidence,
-        ["judge the run folder, which has the nodes' traces"]
+        ["run `squall check` on the run directory, which contains the node traces"]
     );
 }
 
@@ -142,7 +143,8 @@ fn a_run_that_killed_a_leader_saw_an_election() {
     assert_eq!(judgement.verdict, Vacuous, "{:?}", judgement.findings);
     assert_eq!(
         judgement.decisive().expect("a finding").message,
-        "fault 1 (partition) removed the leader n1, and no node was elected after that"
+        "fault 1 (partition) made the leader n1 unavailable, and no new leader was elected \
+         afterwards"
     );
     let both = [first.clone(), elected("n2", "n3", 2, 60_000)].concat();
     assert_eq!(judged(&killed, &both).verdict, Valid);
@@ -211,6 +213,7 @@ fn a_cut_tail_makes_a_run_unknown() {
     assert_eq!(judgement.verdict, Unknown);
     assert_eq!(
         judgement.decisive().expect("a finding").message,
-        "the trace of n1 is incomplete: lines at the end of incarnation 1 are missing: n3, line 2, received a message that no line says was sent"
+        "the trace of n1 is incomplete: the last lines of incarnation 1 are missing: n3 received \
+         a message (line 2 of its trace) for which no send was recorded"
     );
 }

@@ -22,13 +22,18 @@ fn a_foreign_history_is_vacuous_only_if_nothing_in_it_concludes() {
             change(story);
         })
     };
-    check(&foreign(&|_| {}), Vacuous, None, "no operation in this history reports a result");
+    check(
+        &foreign(&|_| {}),
+        Vacuous,
+        None,
+        "no operation in this history returned a result that can be checked",
+    );
     // Its first operation is a write, which says nothing of the register.
     check(
         &foreign(&|story| story.warm_up = 1),
         Vacuous,
         None,
-        "no operation in this history reports a result",
+        "no operation in this history returned a result that can be checked",
     );
     check(&foreign(&|story| story.warm_up = 3), Valid, None, "the only key is linearizable");
     let refused = |story: &mut Story| {
@@ -69,7 +74,12 @@ fn a_line_of_ours_that_cannot_be_read_is_unknown_and_named() {
         ("nemesis", "partition", json!("begun")),
     ] {
         let story = good_but(|story| story.marks.push((20, process, f, value.clone())));
-        check(&story, Unknown, None, &format!("`{f}` of the {process}, cannot be read"));
+        check(
+            &story,
+            Unknown,
+            None,
+            &format!("(event `{f}` from the {process}), so the checker may be missing"),
+        );
     }
 }
 
@@ -78,7 +88,7 @@ fn a_stage_that_is_missing_between_others_is_named() {
     for stage in ["asked", "applied", "heal-asked"] {
         let story = good_but(|story| story.without_stage(stage));
         let judgement = judged(&story);
-        let words = format!("fault 1 (partition) has no stage `{stage}` in the history");
+        let words = format!("the history has no `{stage}` event for fault 1 (partition)");
         assert_eq!(judgement.verdict, Vacuous);
         assert!(
             judgement.findings.iter().any(|finding| finding.message == words),
@@ -101,7 +111,12 @@ fn an_interrupted_run_in_which_nothing_concludes_is_vacuous() {
         story.recovery = 0;
         story.final_reads.clear();
     });
-    check(&story, Vacuous, None, "no operation in this history reports a result");
+    check(
+        &story,
+        Vacuous,
+        None,
+        "no operation in this history returned a result that can be checked",
+    );
     assert!(judged(&story).interrupted);
 }
 
@@ -141,7 +156,10 @@ fn a_cut_header_alone_is_said() {
     let history = History::read(&br#"{"squall_history":1,"run":"r"#[..]).unwrap();
     let judgement = judge(&history, Traces::Missing);
     assert_eq!(judgement.verdict, Vacuous);
-    assert_eq!(judgement.notes, ["line 1, the only one, is cut after 28 bytes and was ignored"]);
+    assert_eq!(
+        judgement.notes,
+        ["line 1 (the only line) is truncated after 28 bytes and was ignored"]
+    );
 }
 
 #[test]
@@ -152,7 +170,7 @@ fn a_cut_last_line_is_counted_and_said() {
     assert_eq!(judgement.verdict, Valid);
     assert_eq!(judgement.notes.len(), 1);
     assert!(
-        judgement.notes[0].ends_with("is cut after 17 bytes and was ignored"),
+        judgement.notes[0].ends_with("is truncated after 17 bytes and was ignored"),
         "{:?}",
         judgement.notes
     );

@@ -36,7 +36,7 @@ fn a_key_with_a_foreign_operation_is_unknown_with_the_reason() {
         &good_but(Story::foreign_operation),
         Unknown,
         None,
-        "key `foreign` could not be judged: `pop` on line",
+        "key `foreign` could not be checked: `pop` on line",
     );
 }
 
@@ -52,7 +52,7 @@ fn an_unasked_exit_is_a_crash_with_the_log_tail() {
         &story,
         Invalid,
         Some(Class::Crash),
-        "node n2 ended by itself at 1.500 s: signal 6 (SIGABRT)",
+        "node n2 exited unexpectedly at 1.500 s: signal 6 (SIGABRT)",
     );
     assert_eq!(judged(&story).findings[0].evidence, ["n2: panicked"]);
 }
@@ -68,7 +68,7 @@ fn a_node_that_is_never_ready_at_the_start_is_a_harness_error_even_if_it_ended()
     check(&never_ready, HarnessError, None, "node n1 was not ready within 0.400 s of its start");
     assert_eq!(
         judged(&never_ready).findings[0].evidence,
-        ["last answer of n1 at 0.001 s: refused", "n1: up", "n1: down"]
+        ["last readiness check of n1 at 0.001 s: refused", "n1: up", "n1: down"]
     );
     let ended_too = good_but(|story| {
         story.not_ready("n1", "start");
@@ -104,7 +104,7 @@ fn liveness_is_not_judged_if_the_harness_was_held_up() {
         &story,
         Unknown,
         None,
-        "liveness cannot be judged: the harness itself stalled for 200 ms",
+        "liveness cannot be checked: the harness itself stalled for 200 ms",
     );
     check(
         &good_but(|story| story.finding("stall", 700, json!({"worst_ms": 5_000}))),
@@ -161,7 +161,8 @@ fn a_refuted_heal_is_a_harness_error_and_no_loss_of_liveness() {
         &story,
         HarnessError,
         None,
-        "fault 1 (partition) was healed at 2.010 s, but Squall's probe still sees its effect",
+        "fault 1 (partition) was healed at 2.010 s, but Squall's probe shows that it is still in \
+         effect",
     );
     assert_eq!(judged(&story).findings[0].evidence, [r#"probe: {"ok":false,"saw":"still cut"}"#]);
 }
@@ -172,7 +173,7 @@ fn a_recording_without_an_end_is_unknown() {
         &good_but(|story| story.end = None),
         Unknown,
         None,
-        "the recording is incomplete: the harness was killed",
+        "the history is incomplete: the harness was killed",
     );
     let broken = good_but(|story| {
         story.end = None;
@@ -215,9 +216,8 @@ fn a_run_that_stopped_at_a_violation_is_judged_as_its_prefix_and_says_how_soon_i
     assert_eq!((judgement.verdict, judgement.interrupted), (Invalid, false));
     assert_eq!(
         judgement.notes,
-        [
-            "stopped at the first violation seen online, 11 ms after its last operation had returned at 2.605 s"
-        ]
+        ["the run stopped at the first violation, which the online checker detected 11 ms \
+             after the violation's last operation returned at 2.605 s"]
     );
 }
 
@@ -231,7 +231,7 @@ fn a_violation_that_only_the_online_check_saw_is_unknown_and_names_the_disagreem
             json!({"key": "k\u{1b}1", "operations": [], "completed_ns": 1}),
         );
     });
-    check(&story, Unknown, None, "the online check saw a violation of key");
+    check(&story, Unknown, None, "the online checker reported a violation (key");
     assert!(!judged(&story).findings[0].message.contains('\u{1b}'));
 }
 
@@ -241,7 +241,10 @@ fn a_fault_outside_the_declared_model_is_said() {
     let header = story.header.as_mut().expect("a good story has one");
     header["outside_the_fault_model"] = json!(["clock", "torn"]);
     let judgement = judged(&story);
-    assert_eq!(judgement.notes, ["the system does not claim to survive these faults: clock, torn"]);
+    assert_eq!(
+        judgement.notes,
+        ["the system does not claim to tolerate these faults: clock, torn"]
+    );
     assert_eq!(judged(&Story::good()).notes, Vec::<String>::new());
 }
 
@@ -252,7 +255,7 @@ fn faults_that_the_machine_refused_are_said_by_their_reasons() {
     header["left_out"] = json!({"cpu": "no group", "eio": "no disk", "fsync": "no disk"});
     assert_eq!(
         judged(&story).notes,
-        ["not tested: eio, fsync: no disk", "not tested: cpu: no group",]
+        ["faults not tested: eio, fsync: no disk", "faults not tested: cpu: no group",]
     );
 }
 
@@ -275,9 +278,11 @@ fn a_node_whose_clock_no_fault_reaches_is_named_and_others_are_not() {
     assert_eq!(
         judged(&story).notes,
         [
-            "clock faults do not reach n2 (`past`): it reads the clock by system calls, 12 of 300",
-            "n3: unknown whether clock faults reach it: no permission",
-            "clock faults do not reach 2 processes of n4 (`jvm`): they run without the redirect",
+            "clock faults do not affect n2 (`past`): it reads the clock through direct system \
+             calls (12 of the 300 system calls observed)",
+            "cannot determine whether clock faults affect n3: no permission",
+            "clock faults do not affect 2 processes of n4 (`jvm`): they run without Squall's \
+             clock interception",
         ]
     );
 }

@@ -15,18 +15,21 @@ fn asked(operations: &[Row<'_>]) -> String {
 #[test]
 fn what_nobody_knows_is_asked_with_the_objects_that_it_may_be() {
     let said = asked(&[(0, "coin", "nil", "ok", "nil"), (0, "push", "nil", "ok", "nil")]);
-    assert!(said.contains("what `coin` and `push` do: Squall judges registers"), "{said}");
-    assert!(said.contains("for a lock type `--fields acquire=coin,release=push`"), "{said}");
+    assert!(
+        said.contains("what `coin` and `push` do: it has built-in models for registers"),
+        "{said}"
+    );
+    assert!(said.contains("for a lock, type `--fields acquire=coin,release=push`"), "{said}");
     assert!(!said.contains("a counter"), "{said}");
     let turns = [(0, "coin", "nil", "ok", "nil"), (0, "count", "nil", "ok", "1")];
     let said = asked(&turns);
-    assert!(said.contains("for a counter type `--fields inc=coin,read=count`"), "{said}");
+    assert!(said.contains("for a counter, type `--fields inc=coin,read=count`"), "{said}");
     let said = asked(&[(0, "stow", "3", "ok", "3"), (0, "grab", "nil", "ok", "3")]);
     assert!(!said.contains("for a set"), "{said}");
-    assert!(said.contains("for a queue type `--fields enqueue=stow,dequeue=grab`"), "{said}");
+    assert!(said.contains("for a queue, type `--fields enqueue=stow,dequeue=grab`"), "{said}");
     assert!(!said.contains("a lock"), "{said}");
     let said = asked(&[(0, "give", "3", "ok", "3"), (0, "all", "nil", "ok", "[3]")]);
-    assert!(said.contains("for a set type `--fields add=give,read=all`"), "{said}");
+    assert!(said.contains("for a set, type `--fields add=give,read=all`"), "{said}");
     // A lock that nobody releases proves nothing, and a counter returns numbers.
     let said = asked(&[(0, "toggle", "nil", "ok", "nil")]);
     assert!(said.contains("type `--fields …=toggle`"), "{said}");
@@ -37,7 +40,7 @@ fn what_nobody_knows_is_asked_with_the_objects_that_it_may_be() {
 #[test]
 fn the_names_that_are_known_tell_the_object() {
     let said = asked(&[(0, "enqueue", "3", "ok", "3"), (0, "grab", "nil", "ok", "3")]);
-    assert!(said.contains("for a queue type `--fields dequeue=grab`"), "{said}");
+    assert!(said.contains("for a queue, type `--fields dequeue=grab`"), "{said}");
     assert!(!said.contains("for a register"), "{said}");
     let said = asked(&[(0, "enqueue", "3", "ok", "3"), (0, "clear", "nil", "ok", "nil")]);
     assert!(said.contains("type `--fields …=clear`"), "{said}");

@@ -23,7 +23,7 @@ fn a_client_that_does_several_things_at_once_still_sees_what_it_has_finished() {
         let read = (0, "read", "null", r#""start":1,"end":3"#);
         lines(&[read, (0, "write", "2", r#""start":2,"end":6"#), (0, "read", "null", last)])
     };
-    check(&of(r#""start":7,"end":8"#), "--level sequential", Invalid, "is broken");
+    check(&of(r#""start":7,"end":8"#), "--level sequential", Invalid, "is violated");
     check(&of(r#""start":5,"end":8"#), "--level sequential", Valid, "holds");
 }
 
@@ -65,14 +65,19 @@ fn the_largest_number_of_any_type_says_that_nothing_returned() {
 fn no_level_in_real_time_holds_without_both_times() {
     for time in ["start", "end"] {
         let [first, second] = [1, 2].map(|number| format!(r#""{time}":{number}"#));
-        check(&missed(&first, &second), "--level strong-ser", Unknown, "real time is unknown");
+        check(
+            &missed(&first, &second),
+            "--level strong-ser",
+            Unknown,
+            "real-time order is unknown",
+        );
         check(&missed(&first, &second), "--level ser", Valid, "holds");
         let steps = lines(&[
             (0, "txn", r#"[["w","x",1]]"#, &first),
             (1, "txn", r#"[["r","x",null]]"#, &second),
         ]);
         for options in ["--level strong-si", "--model kv"] {
-            check(&steps, options, Unknown, "real time is unknown");
+            check(&steps, options, Unknown, "real-time order is unknown");
         }
     }
 }

@@ -73,8 +73,14 @@ fn a_missing_trace_of_a_node_that_served_makes_a_run_unknown() {
     let judgement = judged_with(&traced(|_| ()), &[started("n1"), ("n2", &[])]);
     assert_eq!(judgement.verdict, Unknown);
     let finding = judgement.decisive().expect("a finding");
-    assert_eq!(finding.message, "the trace of n2 is missing, although it was ready at 0.001 s");
-    assert_eq!(finding.evidence, ["the trace of n3 is missing, although it was ready at 0.001 s"]);
+    assert_eq!(
+        finding.message,
+        "the trace of n2 is missing, although the node was ready at 0.001 s"
+    );
+    assert_eq!(
+        finding.evidence,
+        ["the trace of n3 is missing, although the node was ready at 0.001 s"]
+    );
 }
 
 #[test]
@@ -99,7 +105,8 @@ fn a_damaged_trace_makes_a_run_unknown_but_hides_no_violation() {
     let message = &judgement.decisive().expect("a finding").message;
     assert_eq!(
         message,
-        "the trace of n1 cannot be read: line 2: this is not an event of a trace: expected a JSON object"
+        "cannot read the trace of n1: line 2: the line is not a valid trace event: expected a \
+         JSON object"
     );
     let put_18 = PUT_17.replace("17", "18");
     let judgement = judged_with(
@@ -119,7 +126,10 @@ fn a_system_without_traces_misses_none() {
 fn a_bare_file_of_a_run_with_traces_says_what_it_was_judged_without() {
     let history = History::read(traced(|_| ()).text().as_bytes()).unwrap();
     let judgement = judge(&history, Traces::Missing);
-    assert_eq!(judgement.notes, ["judged without the trace rules: the nodes' traces are missing"]);
+    assert_eq!(
+        judgement.notes,
+        ["the trace rules were not checked, because the node traces are missing"]
+    );
 }
 
 /// Of two files read one after the other while the nodes run, the first may lack what the second
@@ -133,8 +143,7 @@ fn traces_of_a_run_that_has_not_ended_are_not_searched_for_what_is_missing() {
     assert_eq!(judgement.verdict, Unknown);
     assert_eq!(
         judgement.notes,
-        [
-            "the recording has no end, so nodes may have written while their traces were read; rules about missing events were not applied"
-        ]
+        ["the history has no end marker, so nodes may still have been writing their traces; \
+             rules about missing events were not checked"]
     );
 }

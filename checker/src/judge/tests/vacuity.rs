@@ -15,9 +15,9 @@ fn check_vacuous(change: impl FnOnce(&mut Story), words: &str) {
 fn vacuity_a_asks_for_a_hundred_operations_before_and_after_the_faults() {
     check_vacuous(
         |story| story.warm_up = 99,
-        "99 conclusive operations before the first fault, but at least 100 are needed",
+        "a conclusive result before the first fault: 99, but at least 100 are needed",
     );
-    check_vacuous(|story| story.recovery = 96, "99 conclusive operations after the last heal");
+    check_vacuous(|story| story.recovery = 96, "a conclusive result after the last heal: 99,");
     check(&good_but(|story| story.recovery = 97), Valid, None, "");
     check_vacuous(
         |story| story.without_stage("healed"),
@@ -40,7 +40,7 @@ fn vacuity_a_asks_for_fewer_operations_across_a_distance() {
         &far(100_000, 24),
         Vacuous,
         None,
-        "24 conclusive operations before the first fault, but at least 25",
+        "a conclusive result before the first fault: 24, but at least 25",
     );
     check(&far(5_000_000, 9), Vacuous, None, "at least 10 are needed");
     for near in [0, 1, 10_000] {
@@ -59,22 +59,22 @@ fn vacuity_a_asks_for_a_hundred_operations_in_all_without_faults() {
         })
     };
     check(&calm(97), Valid, None, "");
-    check(&calm(96), Vacuous, None, "99 conclusive operations in all");
+    check(&calm(96), Vacuous, None, "a conclusive result in the whole run: 99,");
 }
 
 #[test]
 fn vacuity_b_asks_for_a_final_read_of_every_key_and_from_every_live_node() {
     check_vacuous(
         |story| story.final_reads.truncate(2),
-        "node n3 is alive but answered no final read",
+        "node n3 is running but did not respond to any final read",
     );
     check_vacuous(
         |story| story.final_reads[0].1 = "fail",
-        "node n1 is alive but answered no final read",
+        "node n1 is running but did not respond to any final read",
     );
     let none = good_but(|story| story.final_reads.clear());
     check(&none, Vacuous, None, "key k was written but has no successful final read");
-    assert!(judged(&none).findings[1].message.starts_with("nodes n1, n2, n3 are alive"));
+    assert!(judged(&none).findings[1].message.starts_with("nodes n1, n2, n3 are running"));
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn vacuity_b_asks_nothing_of_a_node_that_is_down() {
         story.exit("n3", 1_500, true);
         story.final_reads.truncate(2);
     });
-    check(&back, Vacuous, None, "node n3 is alive but answered no final read");
+    check(&back, Vacuous, None, "node n3 is running but did not respond to any final read");
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn vacuity_c_asks_that_each_requested_kind_bit() {
                 json!({"id": 2, "stage": "skipped", "reason": "target already down"}),
             ));
         },
-        "kill was requested, but all injections were skipped: target already down",
+        "kill was requested, but all of its injections were skipped: target already down",
     );
 }
 
@@ -138,7 +138,8 @@ fn vacuity_d_asks_again_of_a_fault_that_is_probed_before_its_heal() {
     check(&good_but(again(true, true)), Valid, None, "");
     check_vacuous(
         again(true, false),
-        "fault 1 (partition) took effect, but its probe before the heal saw no effect",
+        "fault 1 (partition) took effect, but a probe just before the heal found that the effect \
+         had stopped",
     );
     for last in [true, false] {
         check_vacuous(again(false, last), "fault 1 (partition) had no effect");
@@ -155,7 +156,10 @@ fn vacuity_d_asks_for_a_positive_probe_of_every_injection() {
         |story| story.stage("probed", |probed| probed["probe"] = json!({})),
         "fault 1 (partition) had no effect",
     );
-    check_vacuous(|story| story.without_stage("probed"), "fault 1 (partition) was never probed");
+    check_vacuous(
+        |story| story.without_stage("probed"),
+        "fault 1 (partition) was never verified by a probe",
+    );
     check_vacuous(
         |story| story.fault(2, "partition", &[(1_300, "asked")]),
         "fault 2 (partition) was started but never applied",
@@ -173,7 +177,7 @@ fn idle_under(state: serde_json::Value) -> Story {
 
 #[test]
 fn vacuity_e_asks_for_an_operation_during_faults_that_leave_a_majority_together() {
-    let words = "no operation began or ended during the faults";
+    let words = "no operation was invoked or completed during the faults";
     let one_cut_off = json!({"cuts": [["n1", "n3"], ["n2", "n3"]]});
     for state in [one_cut_off.clone(), json!({"down": ["n2"]}), json!({"paused": ["n1"]})] {
         check(&idle_under(state), Vacuous, None, words);

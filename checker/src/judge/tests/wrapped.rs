@@ -90,7 +90,10 @@ fn values_that_are_written_as_they_are_read_have_nothing_around_them() {
     check(&[write("[7]"), read("[7]"), write("[8]"), read("[7]")], Invalid);
     for misfit in [&[write("7"), read("[8]")][..], &[write("7"), write("8"), read("[7 8]")]] {
         let judgement = judged(&edn(misfit), None, None, None);
-        assert!(message(&judgement).contains("does not fit a register"), "{misfit:?}");
+        assert!(
+            message(&judgement).contains("does not look like operations on a register"),
+            "{misfit:?}"
+        );
     }
     check(&[write(r#""a""#), read(r#""b""#)], Invalid);
     check(&[write("[7]"), read("[7]")], Valid);

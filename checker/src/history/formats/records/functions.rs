@@ -202,8 +202,8 @@ mod tests {
             |names: &[&str]| of(names).unwrap_err().asked(None, &FieldNames::default()).to_string();
         assert_eq!(
             asked(&["push", "pop"]),
-            "`push` and `pop` may mean several things: Squall knows queues, and no stacks; \
-             for a queue type `--fields enqueue=push,dequeue=pop`"
+            "the meaning of `push` and `pop` is ambiguous (Squall has a model for queues, but \
+             none for stacks); for a queue, type `--fields enqueue=push,dequeue=pop`"
         );
         assert!(asked(&["publish", "fetch"]).contains("enqueue=publish,drain=fetch"));
         // Who reads messages at the end takes what is left.

@@ -321,11 +321,11 @@ mod tests {
         assert_eq!(names.function("set"), Some("write"));
         assert_eq!(names.typed(), ["time=t_ns", "process=worker", "ok=done", "write=set"]);
         for (text, said) in [
-            ("time", "not of the form"),
-            ("time=", "names nothing"),
-            ("time=…", "names nothing"),
+            ("time", "not a `role=name` pair"),
+            ("time=", "is incomplete"),
+            ("time=…", "is incomplete"),
             ("worker=process", "did you mean `process=worker`?"),
-            ("zeit=t", "known are time"),
+            ("zeit=t", "expected time"),
         ] {
             let error = text.parse::<FieldNames>().unwrap_err();
             assert!(error.contains(said), "{error}");

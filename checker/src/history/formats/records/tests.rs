@@ -89,7 +89,7 @@ fn one_line_may_be_a_whole_operation_in_any_table() {
 fn what_only_the_user_can_say_is_asked_and_understood() {
     let queue = NATIVE.replace("\"write\"", "\"push\"").replace("\"read\"", "\"pop\"");
     let error = refused(&queue);
-    assert!(error.contains("for a queue type `--fields dequeue=pop,enqueue=push`"), "{error}");
+    assert!(error.contains("for a queue, type `--fields dequeue=pop,enqueue=push`"), "{error}");
     let read = with(&queue, "dequeue=pop,enqueue=push").unwrap();
     assert_eq!(told(&read)[0], "1 enqueue x 5 5 Ok 10-20");
     let zeit = NATIVE.replace("\"time\"", "\"my_clock\"");
@@ -165,7 +165,7 @@ fn lines_without_a_begin_prove_no_order() {
     };
     assert_eq!(spans(&read.interpretations.main.history), [(0, 12), (1, 22), (0, 32)]);
     assert_eq!(spans(&read.interpretations.others[0].history), [(0, 12), (13, 22), (0, 32)]);
-    assert!(read.notes.iter().any(|note| note.contains("any time before")), "{:?}", read.notes);
+    assert!(read.notes.iter().any(|note| note.contains("any earlier time")), "{:?}", read.notes);
 }
 
 #[test]
@@ -208,9 +208,13 @@ fn a_file_of_ours_is_left_to_its_own_reader() {
     assert!(refused(&NATIVE.replace("\"time\":30,", "")).contains("missing field `time`"));
     assert_eq!(with(NATIVE, "").unwrap().notes, [""; 0]);
     let extra = with(&NATIVE.replace("}\n", ",\"latency\":7}\n"), "").unwrap();
-    assert_eq!(extra.notes, ["fields of unknown meaning were ignored: `latency`"]);
+    assert_eq!(extra.notes, ["unrecognized fields were ignored: `latency`"]);
     let header = format!("{{\"squall_history\":1,\"run\":\"r\"}}\n{NATIVE}");
-    assert!(with(&header, "time=time").unwrap_err().contains("leave them out of `--fields`"));
+    assert!(
+        with(&header, "time=time")
+            .unwrap_err()
+            .contains("remove the field mappings from `--fields`")
+    );
 }
 
 #[test]
@@ -259,7 +263,7 @@ fn dates_and_text_are_times_and_other_texts_are_refused() {
     let error = refused(&NATIVE.replace(":10,", ":\"31/01/2026\","));
     assert!(error.contains("31/01/2026"), "{error}");
     let error = refused(&date(NATIVE).replace("\"2026-01-31T12:00:03Z\"", "40"));
-    assert!(error.contains("write all of them in one way"), "{error}");
+    assert!(error.contains("use one format for all of them"), "{error}");
 }
 
 #[test]

@@ -114,7 +114,8 @@ fn lines_keep_their_numbers() {
     let notes = import(&format!("[{}]", LINES.join(","))).notes;
     assert_eq!(
         notes,
-        ["several operations stand on one line: line numbers count them as if each had its own"]
+        ["some lines contain several operations; reported line numbers count each operation as \
+             a separate line"]
     );
     let broken = format!("[\n{},\n{}\n]", pretty[0], pretty[1].replace("\"ok\"", "\"begun\""));
     assert!(refused(&broken).starts_with("line 11: "), "{}", refused(&broken));
@@ -131,8 +132,9 @@ fn what_stands_before_objects_is_left_out_and_said() {
     assert_eq!(
         import.notes,
         [
-            "line 2 begins with `2026-05-01T10:00:01Z` before its `{`: what stands before the objects was left out",
-            "2 lines of the log without an object were ignored"
+            "line 2 has the prefix `2026-05-01T10:00:01Z` before its `{`; such prefixes were \
+             ignored on all lines",
+            "ignored 2 log lines without a JSON object"
         ]
     );
 }
@@ -188,12 +190,12 @@ fn without_times_the_order_is_that_of_the_indices_or_lines() {
     );
     assert_eq!(
         import.notes,
-        ["the operations have no `time`: their order is that of their `index`"]
+        ["the operations have no `time`, so they are ordered by their `index`"]
     );
     let unordered = [&lines[2], &lines[3], &lines[0], &lines[1]].map(String::as_str).join("\n");
     assert!(
         refused(&unordered)
-            .contains("line 3: this is not an event of a history: its `index` is 0, after 3"),
+            .contains("line 3: invalid history event: `index` 0 is out of order after 3"),
         "{}",
         refused(&unordered)
     );
@@ -227,7 +229,7 @@ fn what_is_whole_of_a_cut_file_is_read() {
     }
     let import = import(&format!("[{},\n{}", LINES[0], LINES[1]));
     assert_eq!(told(&import).len(), 1);
-    assert_eq!(import.notes, ["the array has no end: the file was cut, and its end is missing"]);
+    assert_eq!(import.notes, ["the file is truncated: its JSON array is never closed"]);
 }
 
 #[test]

@@ -192,7 +192,8 @@ fn tuples_are_guessed_and_the_guess_is_said() {
     1 cas "17" [0,3] - Fail
     2 write 17 4 - Unknown
     "#);
-    assert_snapshot!(guessed.notes.join("\n"), @"guessed that values are tuples `[key value]`, so keys are judged one by one; `--independent no` if they are not");
+    assert_snapshot!(guessed.notes.join("\n"), @"assuming that values are `[key value]` tuples, so each key is checked independently; \
+         pass `--independent no` if they are not");
     let kinds: Vec<_> = guessed
         .history
         .operations
@@ -210,7 +211,8 @@ fn tuples_are_guessed_and_the_guess_is_said() {
     let register = "{:process 1 :type :invoke :f :cas :value [0 3]} {:process 1 :type :ok :f :cas :value [0 3]}";
     let guessed = import(register);
     assert_eq!(told(&guessed), ["1 cas - [0,3] [0,3] Ok"]);
-    assert_snapshot!(guessed.notes.join("\n"), @"guessed that values are no tuples `[key value]`, so all operations act on one object; `--independent yes` if they are");
+    assert_snapshot!(guessed.notes.join("\n"), @"assuming that values are not `[key value]` tuples, so all operations act on one object; \
+         pass `--independent yes` if they are tuples");
     let options = ReadOptions { independent: Independent::No, ..ReadOptions::default() };
     let import =
         read("{:process 2 :type :invoke :f :write :value [17 4]}".as_bytes(), &options).unwrap();
@@ -244,12 +246,12 @@ fn an_initial_value_is_what_was_never_written() {
 
 #[test]
 fn what_is_no_edn_is_refused_with_line_column_and_operation() {
-    assert_snapshot!(refused("{:process 0 :type :invoke :f :read}\n  {:a [}"), @"line 2, column 8, operation 1: this is not EDN: `}` closes nothing");
-    assert_snapshot!(refused("{:value 12x}"), @"line 1, column 9, operation 0: this is not EDN: `12x` is not a number");
-    assert_snapshot!(refused("{:value}"), @"line 1, column 1, operation 0: this is not EDN: this map has a key without a value");
-    assert_snapshot!(refused("{:value @a}"), @"line 1, column 9, operation 0: this is not EDN: `@` begins nothing");
-    assert_snapshot!(refused(&("{:value ".to_owned() + &"[".repeat(100_000))), @"line 1, column 59, operation 0: this is not EDN: nested deeper than 50 levels");
-    assert_snapshot!(refused(&("{:value ".to_owned() + &"#_ ".repeat(100_000))), @"line 1, column 159, operation 0: this is not EDN: nested deeper than 50 levels");
+    assert_snapshot!(refused("{:process 0 :type :invoke :f :read}\n  {:a [}"), @"line 2, column 8, operation 1: invalid EDN: unmatched `}`");
+    assert_snapshot!(refused("{:value 12x}"), @"line 1, column 9, operation 0: invalid EDN: `12x` is not a number");
+    assert_snapshot!(refused("{:value}"), @"line 1, column 1, operation 0: invalid EDN: this map has a key without a value");
+    assert_snapshot!(refused("{:value @a}"), @"line 1, column 9, operation 0: invalid EDN: unexpected character `@`");
+    assert_snapshot!(refused(&("{:value ".to_owned() + &"[".repeat(100_000))), @"line 1, column 59, operation 0: invalid EDN: forms are nested more than 50 levels deep");
+    assert_snapshot!(refused(&("{:value ".to_owned() + &"#_ ".repeat(100_000))), @"line 1, column 159, operation 0: invalid EDN: forms are nested more than 50 levels deep");
 }
 
 #[test]
@@ -275,7 +277,7 @@ fn what_is_whole_of_a_cut_file_is_read() {
         }
     }
     let cut = import("[{:process 0 :type :invoke :f :read}\n").notes;
-    assert!(cut[0].contains("the file was cut") || cut[0].contains("it was cut"), "{cut:?}");
+    assert!(cut[0].contains("the file is truncated"), "{cut:?}");
     let text = "{:process 0 :type :invoke :f :read}\n\n {:process 1\n :ty";
     let cut = import(text).history.cut_line.unwrap();
     assert_eq!((cut.line, cut.bytes), (3, 16));
@@ -284,9 +286,11 @@ fn what_is_whole_of_a_cut_file_is_read() {
 #[test]
 fn an_operation_that_lost_its_end_hides_none_behind_it() {
     let text = OPERATIONS.join("\n").replacen('}', "", 1);
-    assert_snapshot!(refused(&text), @"line 4, column 41, operation 0: this is not EDN: the file ends within the `{` of line 1, column 1");
+    assert_snapshot!(refused(&text), @"line 4, column 41, operation 0: invalid EDN: unexpected end of file: the `{` at line 1, \
+         column 1 is never closed");
     let text = OPERATIONS.join("\n").replacen(":write", "\":write", 1);
-    assert_snapshot!(refused(&text), @"line 4, column 41, operation 0: this is not EDN: the file ends within the string of line 1, column 32");
+    assert_snapshot!(refused(&text), @"line 4, column 41, operation 0: invalid EDN: unexpected end of file: the string at line \
+         1, column 32 is never closed");
 }
 
 #[test]
@@ -298,14 +302,18 @@ fn comments_of_other_languages_are_passed_over() {
 
 #[test]
 fn what_is_no_history_is_refused_with_line_column_and_operation() {
-    assert_snapshot!(refused("[1]"), @"line 1, column 2, operation 0: this is not an operation of a history: expected a map, `{:process 0, :type :invoke, …}`");
-    assert_snapshot!(refused("{:type :invoke}"), @"line 1, column 1, operation 0: this is not an operation of a history: it has no `:process`");
-    assert_snapshot!(refused("{:type :begin :process 1}"), @"line 1, column 1, operation 0: this is not an operation of a history: `:type` is `:begin`, none of :invoke, :ok, :fail and :info");
-    assert_snapshot!(refused("{:type :ok :type :fail :process 1}"), @"line 1, column 1, operation 0: this is not an operation of a history: `:type` stands twice");
-    assert_snapshot!(refused("{:index 0 :process 0 :type :invoke :f :read} {:process 1 :type :invoke :f :read}"), @"line 1, column 46, operation 1: only some operations have an `:index`; give it to all of them or to none");
-    assert_snapshot!(refused("{:index 4 :process 0 :type :invoke :f :read} {:index 4 :process 1 :type :invoke :f :read}"), @"line 1, column 46, operation 1: two operations have the `:index` 4");
-    assert_snapshot!(refused("{:process 0 :type :invoke :f :read} {:process 0 :type :invoke :f :read}"), @"line 1, column 37, operation 1: process 0 invokes `read` while its operation of line 1 is open; a process does one thing at a time");
-    assert_snapshot!(refused("{:process 0 :type :invoke :f :cas :value 3}"), @"line 1: this is not an operation of a history: the value of a `cas` is a pair, `[expected new]`");
+    assert_snapshot!(refused("[1]"), @"line 1, column 2, operation 0: invalid operation: expected a map such as `{:process 0, \
+         :type :invoke, …}`");
+    assert_snapshot!(refused("{:type :invoke}"), @"line 1, column 1, operation 0: invalid operation: missing key `:process`");
+    assert_snapshot!(refused("{:type :begin :process 1}"), @"line 1, column 1, operation 0: invalid operation: `:type` must be :invoke, :ok, :fail or \
+         :info, but is `:begin`");
+    assert_snapshot!(refused("{:type :ok :type :fail :process 1}"), @"line 1, column 1, operation 0: invalid operation: duplicate key `:type`");
+    assert_snapshot!(refused("{:index 0 :process 0 :type :invoke :f :read} {:process 1 :type :invoke :f :read}"), @"line 1, column 46, operation 1: only some operations have an `:index`; add it to all \
+         operations or remove it from all");
+    assert_snapshot!(refused("{:index 4 :process 0 :type :invoke :f :read} {:index 4 :process 1 :type :invoke :f :read}"), @"line 1, column 46, operation 1: two operations have the same `:index`, 4");
+    assert_snapshot!(refused("{:process 0 :type :invoke :f :read} {:process 0 :type :invoke :f :read}"), @"line 1, column 37, operation 1: process 0 invokes `read` while its operation from line 1 \
+         is still pending; a process can run only one operation at a time");
+    assert_snapshot!(refused("{:process 0 :type :invoke :f :cas :value 3}"), @"line 1: invalid operation: the value of a `cas` must be a pair, `[expected new]`");
 }
 
 #[test]

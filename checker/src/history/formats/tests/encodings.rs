@@ -32,7 +32,7 @@ fn gzip_that_expands_without_end_is_refused() {
     let empty_archives = gzip(&empty.finish().unwrap()).repeat(4_000);
     for bytes in [blank, endless(EDN, "; a comment\n"), empty_archives] {
         let error = read(&bytes[..], &ReadOptions::default()).map(drop).unwrap_err().to_string();
-        assert!(error.contains("unpacks to more than"), "{error}");
+        assert!(error.contains("expands to more than"), "{error}");
     }
 }
 
@@ -101,13 +101,13 @@ fn a_gzip_file_that_is_cut_is_read_as_far_as_it_goes() {
     let import = read_bytes(&packed[..packed.len() / 2]);
     let count = import.history.operations.len();
     assert!((100..2_000).contains(&count), "{count}");
-    assert_eq!(import.notes, ["the gzip file was cut, and its end is missing"]);
+    assert_eq!(import.notes, ["the gzip file is truncated"]);
     // A damaged one is not a cut one.
     let mut damaged = packed.clone();
     let end = damaged.len();
     damaged[end - 6] ^= 1;
     let error = read(&damaged[..], &ReadOptions::default()).unwrap_err().to_string();
-    assert!(error.contains("the gzip file is damaged"), "{error}");
+    assert!(error.contains("the gzip file is corrupt"), "{error}");
 }
 
 #[test]

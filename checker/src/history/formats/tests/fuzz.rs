@@ -132,7 +132,7 @@ fn deep_nesting_of_any_kind_is_refused_at_once() {
         };
         assert_eq!(nested(3).map_err(|error| error.to_string()), Ok(1), "{opener}");
         let error = nested(100).expect_err(opener).to_string();
-        assert!(error.contains("nested deeper than"), "{opener}: {error}");
+        assert!(error.contains("nested more than"), "{opener}: {error}");
     }
     let pairs = "[[".repeat(22) + "1 2" + &"] 1]".repeat(22);
     whatever_the_bytes(format!("{{:process 0 :type :invoke :f :write :value {pairs}}}").as_bytes());

@@ -96,12 +96,14 @@ fn a_cut_last_line_is_no_part_of_the_history() {
 fn what_is_no_operation_is_refused_with_its_line() {
     let after =
         |line: &str| refused(&(USUAL.lines().next().unwrap().to_owned() + "\n" + line + "\n"));
-    assert_snapshot!(after("what"), @"line 2: this is not an operation: expected a JSON object");
-    assert_snapshot!(after(r#"{"proc":1,"f":"read","key":"k","inv":1}"#), @"line 2, column 39: this is not an operation: missing field `ret`");
-    assert_snapshot!(after(r#"{"proc":1,"f":"cas","key":"k","arg":1,"res":true,"inv":11,"ret":12}"#), @"line 2: this is not an operation of a history: the value of a `cas` is a pair, `[expected new]`");
-    assert_snapshot!(after(r#"{"proc":1,"f":"cas","key":"k","arg":[1,2],"res":null,"inv":11,"ret":12}"#), @"line 2: this is not an operation: a `cas` that returned says `true` or `false` in `res`");
-    assert_snapshot!(after(r#"{"proc":1,"f":"read","key":"k","arg":null,"res":1,"inv":12,"ret":11}"#), @"line 2: process 1 completes at 11 ns, before its invocation on line 2 at 12 ns");
-    assert_snapshot!(after(r#"{"proc":1,"f":"read","key":"k","arg":null,"res":1,"inv":12,"ret":4611686018427387905}"#), @"line 2: time 4611686018427387905 ns is past 2^62 ns; times are nanoseconds since the start of the run");
+    assert_snapshot!(after("what"), @"line 2: invalid operation record: expected a JSON object");
+    assert_snapshot!(after(r#"{"proc":1,"f":"read","key":"k","inv":1}"#), @"line 2, column 39: invalid operation record: missing field `ret`");
+    assert_snapshot!(after(r#"{"proc":1,"f":"cas","key":"k","arg":1,"res":true,"inv":11,"ret":12}"#), @"line 2: invalid operation: the value of a `cas` must be a pair, `[expected new]`");
+    assert_snapshot!(after(r#"{"proc":1,"f":"cas","key":"k","arg":[1,2],"res":null,"inv":11,"ret":12}"#), @"line 2: invalid operation record: a completed `cas` must have `true` or `false` in `res`");
+    assert_snapshot!(after(r#"{"proc":1,"f":"read","key":"k","arg":null,"res":1,"inv":12,"ret":11}"#), @"line 2: process 1 completes an operation at 11 ns, before it was invoked (line 2, at 12 \
+         ns)");
+    assert_snapshot!(after(r#"{"proc":1,"f":"read","key":"k","arg":null,"res":1,"inv":12,"ret":4611686018427387905}"#), @"line 2: time 4611686018427387905 ns exceeds the limit of 2^62 ns; times must be \
+         nanoseconds since the start of the run");
 }
 
 #[test]
@@ -112,12 +114,15 @@ fn a_process_does_one_thing_at_a_time() {
         )
     };
     let two_open = row(5, 10, "20") + &row(5, 19, "30");
-    assert_snapshot!(refused(&two_open), @"line 2: process 5 invokes `read` while its operation of line 1 is open; a process does one thing at a time");
+    assert_snapshot!(refused(&two_open), @"line 2: process 5 invokes `read` while its operation from line 1 is still pending; a \
+         process can run only one operation at a time");
     let retired = row(1 << 40, 10, "null") + &row(1 << 40, 19, "30");
-    assert_snapshot!(refused(&retired), @"line 2: process 1099511627776 invokes `read` although its operation ended in `info` on line 1; its client must go on under a new process number");
+    assert_snapshot!(refused(&retired), @"line 2: process 1099511627776 invokes `read` after its previous operation ended in \
+         `info` on line 1; after `info`, a client must continue under a new process number");
     // Lines that are not ordered by their begin are judged at the end.
     let unordered = row(1, 100, "200") + &row(5, 10, "20") + &row(5, 19, "30");
-    assert_snapshot!(refused(&unordered), @"line 3: process 5 invokes `read` while its operation of line 2 is open; a process does one thing at a time");
+    assert_snapshot!(refused(&unordered), @"line 3: process 5 invokes `read` while its operation from line 2 is still pending; a \
+         process can run only one operation at a time");
     let fine = row(1, 100, "200") + &row(5, 10, "20") + &row(5, 20, "30") + &row(1, 50, "100");
     assert_eq!(import(&fine).history.operations.len(), 4);
 }

@@ -123,8 +123,10 @@ fn the_last_line_of_a_log_may_be_cut() {
 
 #[test]
 fn a_line_of_a_log_that_begins_like_an_operation_is_one() {
-    assert_snapshot!(refused("INFO  jepsen.util - 0\t:invoke\t:read\n"), @"line 1, column 36, operation 0: this is not an operation of a history: the line ends before its value");
-    assert_snapshot!(refused("INFO  jepsen.util - 0\t:began\t:read\tnil\n"), @"line 1, column 21, operation 0: this is not an operation of a history: `:type` is `:began`, none of :invoke, :ok, :fail and :info");
+    assert_snapshot!(refused("INFO  jepsen.util - 0\t:invoke\t:read\n"), @"line 1, column 36, operation 0: invalid operation: the line ends before the operation's \
+         value");
+    assert_snapshot!(refused("INFO  jepsen.util - 0\t:began\t:read\tnil\n"), @"line 1, column 21, operation 0: invalid operation: `:type` must be :invoke, :ok, :fail \
+         or :info, but is `:began`");
 }
 
 #[test]

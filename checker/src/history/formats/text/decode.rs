@@ -145,7 +145,7 @@ impl<S: io::BufRead> Read for Unpacked<S> {
                 self.blank_bytes = if is_blank { self.blank_bytes + count } else { 0 };
                 if self.blank_bytes > BLANK_BYTES_MAX {
                     return Err(io::Error::other(format!(
-                        "the gzip file contains more than {} MiB of consecutive whitespace",
+                        "the gzip file expands to more than {} MiB of consecutive whitespace",
                         BLANK_BYTES_MAX >> 20
                     )));
                 }
