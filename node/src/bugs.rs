@@ -96,103 +96,104 @@ macro_rules! bugs {
 }
 
 bugs! {
-    R01, Raft, "the vote is not durable", breaks "one vote per term", source "NodeDB-Lab/nodedb#161; redpanda-data/redpanda#14, #19",
+    R01, Raft, "a node does not persist its vote", breaks "at most one vote per term", source "NodeDB-Lab/nodedb#161; redpanda-data/redpanda#14, #19",
         faults ["kill", "partition"], settings [];
-    R02, Raft, "the term is not durable", breaks "terms never go back", source "Ongaro 2014, section 3.8",
+    R02, Raft, "a node does not persist its current term", breaks "terms never decrease", source "Ongaro 2014, section 3.8",
         faults ["kill", "partition"], settings [];
-    R03, Raft, "entries are acknowledged before they are durable", breaks "acknowledged means durable on a majority", source "yugabyte/yugabyte-db#32875, #23453; etcd-io/etcd#14370",
+    R03, Raft, "log entries are acknowledged before they are durable", breaks "acknowledged writes are durable on a majority", source "yugabyte/yugabyte-db#32875, #23453; etcd-io/etcd#14370",
         faults ["kill", "power"], settings [];
-    R04, Raft, "entries of older terms are committed by counting (Figure 8)", breaks "leader completeness", source "logcabin/logcabin#44",
+    R04, Raft, "a leader commits entries from older terms by counting replicas (Figure 8 of the Raft \
+         paper)", breaks "leader completeness", source "logcabin/logcabin#44",
         faults ["partition", "kill"], settings [];
-    R05, Raft, "votes go to candidates with older logs", breaks "leader completeness", source "Ongaro 2014, section 3.6.1",
+    R05, Raft, "a node votes for a candidate whose log is older than its own", breaks "leader completeness", source "Ongaro 2014, section 3.6.1",
         faults ["partition"], settings [];
-    R07, Raft, "two votes in one term", breaks "election safety", source "camunda/camunda#1068",
+    R07, Raft, "a node votes twice in one term", breaks "election safety", source "camunda/camunda#1068",
         faults ["kill", "pause"], schedule ["--fault-every", "200ms..400ms", "--fault-for", "200ms..500ms"], settings [];
-    R08, Raft, "half of the votes elect", breaks "election safety", source "databendlabs/openraft d60f1e85",
+    R08, Raft, "a candidate wins an election with one vote less than a majority", breaks "election safety", source "databendlabs/openraft d60f1e85",
         faults ["partition"], settings [];
-    R09, Raft, "half of the acknowledgements commit", breaks "acknowledged means durable on a majority", source "databendlabs/openraft#1802, beb0302b",
+    R09, Raft, "an entry is committed with one acknowledgement less than a majority", breaks "acknowledged writes are durable on a majority", source "databendlabs/openraft#1802, beb0302b",
         faults ["partition"], settings [];
-    R10, Raft, "the term of the entry before is not compared", breaks "log matching", source "willemt/raft 3fc7f32",
+    R10, Raft, "a follower does not check the term of the preceding log entry", breaks "log matching", source "willemt/raft 3fc7f32",
         faults ["partition", "kill"], schedule ["--fault-every", "600ms..1s", "--fault-for", "1s..2s"], settings [];
-    R11, Raft, "every append truncates what stands behind it", breaks "committed entries stay", source "databendlabs/openraft 9540c904, 71a290cd",
+    R11, Raft, "every append truncates the log after it, even without a conflict", breaks "committed entries are never lost", source "databendlabs/openraft 9540c904, 71a290cd",
         faults ["partition"], settings [];
-    R13, Raft, "a follower commits what the leader has committed, matching or not", breaks "state machine safety", source "scylladb/scylladb#10578, #9965; willemt/raft 9de8af4",
+    R13, Raft, "a follower adopts the leader's commit index even if their logs do not match", breaks "state machine safety", source "scylladb/scylladb#10578, #9965; willemt/raft 9de8af4",
         faults ["partition", "pause"], settings [];
-    R14, Raft, "a leader ignores higher terms in replies", breaks "one leader at a time serves", source "Ongaro 2014, section 3.3",
+    R14, Raft, "a leader ignores higher terms in replies", breaks "only one leader serves requests at a time", source "Ongaro 2014, section 3.3",
         faults ["pause"], settings [];
-    R15, Raft, "a leader reads without asking whether it still leads", breaks "linearizable reads", source "etcd 0.4 (Jepsen 2014); RedisRaft (Jepsen 2020)",
+    R15, Raft, "a leader serves reads without confirming that it is still the leader", breaks "linearizable reads", source "etcd 0.4 (Jepsen 2014); RedisRaft (Jepsen 2020)",
         faults ["partition"], settings [];
-    R16, Raft, "a new leader reads before anything of its term is committed", breaks "linearizable reads", source "etcd-io/etcd#7331; RedisLabs/redisraft#22; tikv/tikv#9239",
+    R16, Raft, "a new leader serves reads before it has committed an entry in its term", breaks "linearizable reads", source "etcd-io/etcd#7331; RedisLabs/redisraft#22; tikv/tikv#9239",
         faults ["kill"], settings [];
-    R17, Raft, "a lease outlives the election timeout", breaks "linearizable reads", source "tikv/tikv#964, #1127",
+    R17, Raft, "a leader's lease lasts longer than the election timeout", breaks "linearizable reads", source "tikv/tikv#964, #1127",
         faults ["leader-hunt"], schedule ["--clients", "40", "--operation-timeout", "250ms"], settings ["--read-mode", "lease"];
-    R18, Raft, "a lease is kept when leadership is transferred", breaks "linearizable reads", source "tikv/tikv#1593",
+    R18, Raft, "a leader keeps its lease while it transfers leadership", breaks "linearizable reads", source "tikv/tikv#1593",
         faults ["transfer"], settings ["--read-mode", "lease"];
-    R19, Raft, "a confirmation of leadership answers a later read, too", breaks "linearizable reads", source "etcd-io/etcd#20418",
+    R19, Raft, "a leadership confirmation is reused for a read that arrived later", breaks "linearizable reads", source "etcd-io/etcd#20418",
         faults ["pause", "partition"], settings [];
-    R20, Raft, "a command that is sent again is applied again", breaks "exactly once", source "Ongaro 2014, section 6.3",
+    R20, Raft, "a retried command is applied twice", breaks "exactly-once semantics", source "Ongaro 2014, section 6.3",
         faults ["pause", "partition"], settings ["--workload", "counter", "--retry", "idempotent"];
-    R22, Raft, "a snapshot claims one entry more than it holds", breaks "state machine safety", source "RedisLabs/raft#49; RedisLabs/redisraft#43",
+    R22, Raft, "a snapshot's last index is one higher than the last entry it contains", breaks "state machine safety", source "RedisLabs/raft#49; RedisLabs/redisraft#43",
         faults ["kill"], settings ["--snapshot-every", "50"];
-    R23, Raft, "an installed snapshot keeps a conflicting tail of the log", breaks "log matching", source "databendlabs/openraft 674e78aa, 21684bbd; eBay/NuRaft#185",
+    R23, Raft, "installing a snapshot keeps conflicting log entries that follow it", breaks "log matching", source "databendlabs/openraft 674e78aa, 21684bbd; eBay/NuRaft#185",
         faults ["partition", "pause"], settings ["--snapshot-every", "10", "--clients", "100", "--rate", "400"];
-    R24, Raft, "an installed snapshot does not replace the state machine", breaks "state machine safety", source "RedisRaft (Jepsen 2020)",
+    R24, Raft, "installing a snapshot does not replace the state machine's contents", breaks "state machine safety", source "RedisRaft (Jepsen 2020)",
         faults ["partition", "kill"], settings ["--snapshot-every", "50"];
-    R25, Raft, "an old snapshot takes the applied state back", breaks "applied never goes back", source "databendlabs/openraft eed681d5; etcd-io/etcd#20653",
+    R25, Raft, "an outdated snapshot rolls the state machine back", breaks "the applied index never decreases", source "databendlabs/openraft eed681d5; etcd-io/etcd#20653",
         faults ["partition", "pause"], settings ["--snapshot-every", "50"];
-    R27, Raft, "an acknowledged heartbeat counts as a matching log", breaks "acknowledged means durable on a majority", source "scylladb/scylladb#10578",
+    R27, Raft, "a leader treats a heartbeat response as proof that the follower's log matches", breaks "acknowledged writes are durable on a majority", source "scylladb/scylladb#10578",
         faults ["partition", "pause"], settings [];
-    R28, Raft, "operations in flight are called failed when a leader steps down", breaks "failed means it never happens", source "RedisRaft (Jepsen 2020)",
+    R28, Raft, "a leader that steps down reports in-flight operations as failed", breaks "a failed operation never takes effect", source "RedisRaft (Jepsen 2020)",
         faults ["partition", "pause"], settings [];
-    R29, Raft, "an entry is acknowledged by its index, whatever its term", breaks "an acknowledgement is of the client's own entry", source "RedisRaft (Jepsen 2020)",
+    R29, Raft, "a write is acknowledged when any entry commits at its index, regardless of term", breaks "an acknowledgement refers to the client's own entry", source "RedisRaft (Jepsen 2020)",
         faults ["partition"], settings [];
-    R30, Raft, "a second change of members begins before the first is committed", breaks "quorums intersect", source "Ongaro, raft-dev 2015; redpanda-data/redpanda#17675; databendlabs/openraft c8fccb22",
+    R30, Raft, "a second membership change starts before the first is committed", breaks "quorum intersection", source "Ongaro, raft-dev 2015; redpanda-data/redpanda#17675; databendlabs/openraft c8fccb22",
         faults ["membership", "partition"], schedule ["--fault-every", "200ms..500ms", "--fault-for", "300ms..900ms"], settings [];
-    R31, Raft, "elections and commits count the new members alone", breaks "quorums intersect", source "databendlabs/openraft 6c0ccaf3",
+    R31, Raft, "during a membership change, elections and commits count only the new members", breaks "quorum intersection", source "databendlabs/openraft 6c0ccaf3",
         faults ["membership", "partition"], settings [];
-    R32, Raft, "a truncated change of members stays in force", breaks "quorums intersect", source "canonical/raft#250, #323, #354",
+    R32, Raft, "a membership change stays in effect after its log entry is truncated", breaks "quorum intersection", source "canonical/raft#250, #323, #354",
         faults ["members"], settings [];
-    R36, Raft, "a leader commits what only its own log holds", breaks "acknowledged means durable on a majority", source "microsoft/CCF#5674",
+    R36, Raft, "a leader commits entries that exist only in its own log", breaks "acknowledged writes are durable on a majority", source "microsoft/CCF#5674",
         faults ["partition"], settings [];
-    R37, Raft, "the log is written and never synced", breaks "acknowledged means durable on a majority", source "NATS JetStream 2.12.1 (Jepsen 2025)",
+    R37, Raft, "the log is written but never fsynced", breaks "acknowledged writes are durable on a majority", source "NATS JetStream 2.12.1 (Jepsen 2025)",
         faults ["power"], settings [];
-    R38, Raft, "an fsync that failed is tried again and then believed", breaks "acknowledged means durable on a majority", source "PostgreSQL's fsyncgate (2018); Rebello et al., USENIX ATC 2020",
+    R38, Raft, "a failed fsync is retried, and the retry's success is trusted", breaks "acknowledged writes are durable on a majority", source "PostgreSQL's fsyncgate (2018); Rebello et al., USENIX ATC 2020",
         faults ["fsync", "power"], settings [];
-    R39, Raft, "a compacted log takes the old one's name, and the folder is not synced", breaks "acknowledged means durable on a majority", source "Pillai et al., OSDI 2014, the class of renames that do not last",
+    R39, Raft, "a compacted log is renamed over the old one without an fsync of the directory", breaks "acknowledged writes are durable on a majority", source "Pillai et al., OSDI 2014 (renames that are not durable)",
         faults ["power"], settings ["--snapshot-every", "50"];
-    R40, Raft, "a transaction writes what it computed from values read too early", breaks "no update is lost", source "VoltDB 6.3 (Jepsen 2016)",
+    R40, Raft, "a transaction writes values computed from stale reads", breaks "no lost updates", source "VoltDB 6.3 (Jepsen 2016)",
         faults ["partition"], settings ["--workload", "rw-register"];
-    R41, Raft, "a transaction guards the keys that it writes, and not those that it reads", breaks "serializability", source "PostgreSQL 12.3 (Jepsen 2020)",
+    R41, Raft, "a transaction checks for conflicts on the keys it writes, but not on those it reads", breaks "serializability", source "PostgreSQL 12.3 (Jepsen 2020)",
         faults ["partition"], settings ["--workload", "write-skew"];
-    R42, Raft, "a transaction is applied in two entries of the log", breaks "transactions are seen whole or not at all", source "yugabyte/yugabyte-db#894",
+    R42, Raft, "a transaction is split across two log entries", breaks "atomic visibility of transactions", source "yugabyte/yugabyte-db#894",
         faults ["partition"], settings ["--workload", "list-append"];
-    R43, Raft, "each read of a transaction sees what is committed at its own moment", breaks "reads are repeatable", source "cockroachdb/cockroach#4293",
+    R43, Raft, "each read in a transaction sees the latest committed state instead of one snapshot", breaks "repeatable reads", source "cockroachdb/cockroach#4293",
         faults ["partition"], settings ["--workload", "list-append"];
-    Q01, Quorum, "a coordinator's own replica counts twice", breaks "acknowledged means durable on W replicas", source "databendlabs/openraft#1802, in a store with quorums",
+    Q01, Quorum, "a coordinator counts its own replica twice", breaks "acknowledged writes are durable on W replicas", source "databendlabs/openraft#1802, adapted to a quorum store",
         faults ["partition"], settings [];
-    Q04, Quorum, "a get does not wait for its write-back", breaks "no get returns older than one before", source "palantir/cassandra#422; scylladb/scylladb#28125, as proposed",
+    Q04, Quorum, "a read returns before its write-back (read repair) has finished", breaks "a read never returns an older value than an earlier read", source "palantir/cassandra#422; scylladb/scylladb#28125, as proposed",
         faults ["partition"], settings [];
-    Q07, Quorum, "versions are counters alone: two coordinators give the same", breaks "a version stands for one value", source "basho/riak_kv#1027",
+    Q07, Quorum, "versions are plain counters, so two coordinators can assign the same version", breaks "each version identifies exactly one value", source "basho/riak_kv#1027",
         faults ["partition"], settings [];
-    Q08, Quorum, "hints count towards W", breaks "acknowledged means durable on W replicas", source "Riak's sloppy quorums (Kingsbury, Jepsen 2013)",
+    Q08, Quorum, "hinted writes count towards the write quorum W", breaks "acknowledged writes are durable on W replicas", source "Riak's sloppy quorums (Kingsbury, Jepsen 2013)",
         faults ["partition"], settings ["--w", "3"];
-    Q11, Quorum, "a get returns the first reply and not the newest", breaks "reads are of the newest of R replies", source "Lynch and Shvartsman 1997, what their reads are not",
+    Q11, Quorum, "a read returns the first reply instead of the newest", breaks "a read returns the newest of R replies", source "a deviation from the read protocol of Lynch and Shvartsman 1997",
         faults ["partition"], settings [];
-    Q14, Quorum, "a tombstone goes before all home replicas hold it", breaks "what was deleted stays so", source "basho/riak_kv#1094; Alquraan et al., OSDI 2018",
+    Q14, Quorum, "a tombstone is purged before all replicas of its key have received it", breaks "deleted keys stay deleted", source "basho/riak_kv#1094; Alquraan et al., OSDI 2018",
         faults ["partition"], settings ["--deletes", "30", "--reap-after-ms", "200", "--anti-entropy-ms", "100"];
-    Q15, Quorum, "a replica acknowledges before it is durable", breaks "acknowledged means durable on W replicas", source "rostamlabs/rostam#94",
+    Q15, Quorum, "a replica acknowledges a write before it is durable", breaks "acknowledged writes are durable on W replicas", source "rostamlabs/rostam#94",
         faults ["kill"], settings [];
-    Q16, Quorum, "a version vector keeps three actors", breaks "a write replaces what it has seen", source "basho/riak_core#613",
+    Q16, Quorum, "version vectors are truncated to three entries", breaks "a write supersedes the versions that it has seen", source "basho/riak_core#613",
         faults ["kill"], settings ["--versions", "vector"];
-    Q17, Quorum, "a hybrid clock takes no note of stamps it receives", breaks "a later write has the larger version", source "NodeDB-Lab/nodedb#264; calimero-network/core#2635",
+    Q17, Quorum, "a hybrid logical clock ignores the timestamps that it receives", breaks "a later write has a higher version", source "NodeDB-Lab/nodedb#264; calimero-network/core#2635",
         faults ["partition"], settings ["--versions", "hlc", "--version-read", "--clock-offset", "n1=200", "--clock-offset", "n2=-200"];
-    Q18, Quorum, "digests that differ are ignored", breaks "reads are of the newest of R replies", source "apache/cassandra, the class of CASSANDRA-14635",
+    Q18, Quorum, "digest mismatches between replicas are ignored", breaks "a read returns the newest of R replies", source "apache/cassandra, bugs similar to CASSANDRA-14635",
         faults ["partition"], settings ["--digest-reads"];
-    Q19, Quorum, "a tombstone is not found again after a restart", breaks "what was deleted stays so", source "basho/bitcask#82",
+    Q19, Quorum, "tombstones are lost when a node restarts", breaks "deleted keys stay deleted", source "basho/bitcask#82",
         faults ["kill"], settings ["--deletes", "30"];
-    Q20, Quorum, "a put that some replicas took is called failed", breaks "failed means it never happens", source "scylladb/scylladb#7258",
+    Q20, Quorum, "a write that reached some replicas is reported as failed", breaks "a failed operation never takes effect", source "scylladb/scylladb#7258",
         faults ["partition", "pause"], settings ["--w", "3"];
-    Q21, Quorum, "the log is written and never synced", breaks "acknowledged means durable on W replicas", source "NATS JetStream 2.12.1 (Jepsen 2025), in a store with quorums",
+    Q21, Quorum, "the log is written but never fsynced", breaks "acknowledged writes are durable on W replicas", source "NATS JetStream 2.12.1 (Jepsen 2025), adapted to a quorum store",
         faults ["power"], settings [];
 }
 
@@ -200,9 +201,9 @@ bugs! {
 /// reports a false alarm.
 pub const HARMLESS: BugInfo = BugInfo {
     bug: Bug::C1,
-    what: "no bug: a check is left out that another one repeats",
+    what: "not a bug: a redundant check is removed",
     breaks: "nothing",
-    source: "a control of ours",
+    source: "Squall's own control for false positives",
     faults: &["partition", "kill", "pause"],
     schedule: &[],
     settings: &[],
@@ -227,7 +228,7 @@ impl std::str::FromStr for Bug {
         let known = all.find(|info| info.bug.id().eq_ignore_ascii_case(text));
         known
             .map(|info| info.bug)
-            .ok_or_else(|| format!("there is no planted bug `{text}`; see `squall list bugs`"))
+            .ok_or_else(|| format!("unknown planted bug `{text}`; see `squall list bugs`"))
     }
 }
 
@@ -243,7 +244,8 @@ impl Planted {
     pub fn new(bug: Option<Bug>) -> Result<Planted, String> {
         match bug {
             Some(bug) if !COMPILED => Err(format!(
-                "--bug {}: this build has no planted bugs; make one that does by `cargo build --release --features bugs`",
+                "--bug {}: this build has no planted bugs; rebuild with `cargo build --release \
+                 --features bugs`",
                 bug.id()
             )),
             bug => Ok(Planted(bug)),

@@ -15,7 +15,7 @@ use crate::quorum::{QuorumConfig, QuorumCore, Reaping, Upkeep, VersionScheme};
 use crate::raft::{RaftConfig, RaftCore, Reads};
 use crate::ring;
 
-/// Run one node of a store.
+/// Run one node of a built-in store.
 #[derive(Clone, Debug, Args)]
 pub struct NodeCommand {
     /// Which store.
@@ -26,9 +26,9 @@ pub struct NodeCommand {
 /// The stores.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Store {
-    /// The quorum store: N replicas per key, reads from R, writes to W
+    /// Run a node of the quorum store (N replicas per key, read quorum R, write quorum W)
     Quorum(QuorumArgs),
-    /// The Raft store: one replicated log, linearizable commands
+    /// Run a node of the Raft store (one replicated log, linearizable operations)
     Raft(RaftArgs),
 }
 
@@ -38,30 +38,29 @@ pub struct NodeArgs {
     /// Name of this node
     #[arg(long, value_name = "NAME")]
     pub id: String,
-    /// Address for clients and peers
+    /// Address to listen on for clients and peers
     #[arg(long, value_name = "IP:PORT")]
     pub listen: SocketAddr,
-    /// A member and its address; once per member, this node too
+    /// Name and address of a cluster member; repeat for every member, including this node
     #[arg(long = "peer", value_name = "NAME=IP:PORT", required = true, value_parser = parse_peer)]
     pub peers: Vec<(String, SocketAddr)>,
-    /// Folder for the log and the incarnation
+    /// Directory for the write-ahead log and the node's incarnation number
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
-    /// File the event trace is appended to
+    /// File to append the event trace to
     #[arg(long, value_name = "FILE")]
     pub trace: PathBuf,
-    /// Socket that is told of every line of the trace; the node goes on when it answers
+    /// Unix socket to notify of every trace line; the node waits for a response before it continues
     #[arg(long, value_name = "FILE")]
     pub trace_gate: Option<PathBuf>,
-    /// Starts of all nodes of the cluster so far, this one included: its Lamport stamps begin above
-    /// those of all earlier ones
+    /// Number of node starts in the whole cluster so far, including this one; used to keep this
+    /// node's Lamport timestamps above those of all earlier starts
     #[arg(long, value_name = "COUNT", env = "SQUALL_START")]
     pub start: Option<u64>,
-    /// Seed of the waits between reconnects and, in the Raft store, of election timeouts; drawn if
-    /// missing
+    /// Seed for reconnect delays and Raft election timeouts; random by default
     #[arg(long)]
     pub seed: Option<u64>,
-    /// Switch a planted bug on; only in a build with the feature `bugs`
+    /// Enable a planted bug (requires a build with the `bugs` feature)
     #[arg(long, value_name = "ID")]
     pub bug: Option<Bug>,
 }
@@ -70,9 +69,10 @@ impl NodeArgs {
     /// The planted bug, if it is one of this store and part of this build.
     fn planted(&self, store: bugs::Store) -> Result<Planted, String> {
         match self.bug {
-            Some(bug) if bug.store() != store => {
-                Err(format!("--bug {}: this bug belongs to another store", bug.id()))
-            }
+            Some(bug) if bug.store() != store => Err(format!(
+                "--bug {}: this bug belongs to another store; see `squall list bugs`",
+                bug.id()
+            )),
             bug => Planted::new(bug),
         }
     }
@@ -84,53 +84,53 @@ pub struct QuorumArgs {
     /// What every node needs.
     #[command(flatten)]
     pub node: NodeArgs,
-    /// Replicas per key
+    /// Number of replicas per key
     #[arg(long, default_value_t = 3)]
     pub n: usize,
-    /// Replies a get waits for
+    /// Read quorum: number of replies that a get waits for
     #[arg(long, default_value_t = 2)]
     pub r: usize,
-    /// Durable acknowledgements a put waits for
+    /// Write quorum: number of durable acknowledgements that a put waits for
     #[arg(long, default_value_t = 2)]
     pub w: usize,
-    /// Return what a get found without making it durable on W replicas first
+    /// Return the result of a get without first writing it back to W replicas
     #[arg(long = "no-write-back", action = ArgAction::SetFalse)]
     pub write_back: bool,
-    /// Where versions come from
+    /// How to assign version numbers to writes
     #[arg(long, value_enum, default_value_t = VersionScheme::Quorum)]
     pub versions: VersionScheme,
-    /// With hybrid clocks: ask a majority for their versions before a put
+    /// Read the current versions from a majority before each put (requires `--versions hlc`)
     #[arg(long)]
     pub version_read: bool,
-    /// Ask one replica for the value, the others for a version and a checksum
+    /// Read the value from one replica, and only a version and a checksum from the others
     #[arg(long)]
     pub digest_reads: bool,
-    /// Time between two comparisons with another node, in ms; 0 for none
+    /// Interval between anti-entropy exchanges with another node, in ms; 0 disables them
     #[arg(long, value_name = "MS", default_value_t = Upkeep::default().anti_entropy_ms)]
     pub anti_entropy_ms: u64,
-    /// Do not keep what a home replica did not acknowledge, to send it later
+    /// Disable hinted handoff, which resends writes that a replica did not acknowledge
     #[arg(long = "no-hints", action = ArgAction::SetFalse)]
     pub hints: bool,
-    /// When tombstones of deleted keys go
+    /// When to purge the tombstones of deleted keys
     #[arg(long, value_enum, value_name = "RULE", default_value_t = Upkeep::default().reaping)]
     pub reaping: Reaping,
-    /// How old a tombstone is before it may go, in ms
+    /// Minimum age of a tombstone before it can be purged, in ms
     #[arg(long, value_name = "MS", default_value_t = Upkeep::default().reap_after_ms)]
     pub reap_after_ms: u64,
-    /// Added to the wall clock for versions made of it, in ms
+    /// Offset to add to the wall clock when versions are based on it, in ms
     #[arg(long, value_name = "MS", default_value_t = 0, allow_negative_numbers = true)]
     pub clock_offset_ms: i64,
-    /// Points per member on the hash ring
+    /// Number of virtual nodes per member on the hash ring
     #[arg(long, default_value_t = ring::VNODES_DEFAULT)]
     pub vnodes: u16,
-    /// The failure domain of a member; once per member, or never. Replicas of a key go to different
-    /// ones as far as there are
+    /// Failure domain of a member; specify it for every member or for none. The replicas of a key
+    /// are placed in different domains where possible
     #[arg(long = "domain", value_name = "NAME=DOMAIN", value_parser = parse_domain)]
     pub domains: Vec<(String, String)>,
-    /// Time after which an unanswered call to a replica is made again, in ms
+    /// Timeout after which a request to a replica is retried, in ms
     #[arg(long, value_name = "MS", default_value_t = 300)]
     pub call_timeout_ms: u64,
-    /// Time after which an operation ends without success, in ms
+    /// Timeout for a client operation, in ms
     #[arg(long, value_name = "MS", default_value_t = 1000)]
     pub op_timeout_ms: u64,
 }
@@ -141,56 +141,56 @@ pub struct RaftArgs {
     /// What every node needs.
     #[command(flatten)]
     pub node: NodeArgs,
-    /// Members that vote at first; all nodes if missing. Only read while the data folder is empty
+    /// Initial voting members; all nodes by default. Ignored unless the data directory is empty
     #[arg(long, value_name = "ID,...", value_delimiter = ',')]
     pub voters: Vec<String>,
-    /// Id of the member that this node is: NAME, or NAME.NUMBER after its data were lost. Only read
-    /// while the data folder is empty
+    /// Member ID of this node: NAME, or NAME.NUMBER if the node rejoins after losing its data.
+    /// Ignored unless the data directory is empty
     #[arg(long, value_name = "ID")]
     pub member: Option<String>,
-    /// Start without a configuration and wait to be added
+    /// Start without a cluster configuration and wait to be added as a member
     #[arg(long)]
     pub join: bool,
-    /// How reads are served
+    /// How to serve reads
     #[arg(long, value_enum, default_value_t = Reads::ReadIndex)]
     pub reads: Reads,
-    /// Shortest election timeout, in ms; the longest is twice as much
+    /// Minimum election timeout, in ms; the maximum is twice this value
     #[arg(long, value_name = "MS", default_value_t = 300)]
     pub election_ms: u64,
-    /// Time between heartbeats, in ms
+    /// Interval between heartbeats, in ms
     #[arg(long, value_name = "MS", default_value_t = 50)]
     pub heartbeat_ms: u64,
-    /// Take a snapshot after so many entries
+    /// Number of log entries between snapshots
     #[arg(long, value_name = "ENTRIES", default_value_t = 10_000)]
     pub snapshot_every: u64,
-    /// Open sessions at most; one more closes the one that was not used for longest
+    /// Maximum number of open client sessions; opening another closes the least recently used one
     #[arg(long, value_name = "COUNT", default_value_t = 1024)]
     pub sessions_max: u64,
-    /// Time after which an operation ends without success, in ms
+    /// Timeout for a client operation, in ms
     #[arg(long, value_name = "MS", default_value_t = 1000)]
     pub op_timeout_ms: u64,
 }
 
 fn parse_peer(text: &str) -> Result<(String, SocketAddr), String> {
     let (name, address) =
-        text.split_once('=').ok_or("a member is given as NAME=IP:PORT, like n1=10.0.0.1:7000")?;
-    let address = address
-        .parse()
-        .map_err(|_| format!("`{address}` is not an IP address and a port, like 10.0.0.1:7000"))?;
+        text.split_once('=').ok_or("expected NAME=IP:PORT, for example n1=10.0.0.1:7000")?;
+    let address = address.parse().map_err(|_| {
+        format!("`{address}` is not an IP address and a port, such as 10.0.0.1:7000")
+    })?;
     Ok((name.to_owned(), address))
 }
 
 fn parse_domain(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, domain)) if !domain.is_empty() => Ok((name.to_owned(), domain.to_owned())),
-        _ => Err("a failure domain is given as NAME=DOMAIN, like n1=rack1".into()),
+        _ => Err("expected NAME=DOMAIN, for example n1=rack1".into()),
     }
 }
 
 /// The failure domain of every member, in the order of the members; empty if none is given.
 fn domains(members: &Members, given: &[(String, String)]) -> Result<Vec<Text>, String> {
     if let Some((stranger, _)) = given.iter().find(|(name, _)| members.index(name).is_none()) {
-        return Err(format!("--domain {stranger}: it is not among the members given by --peer"));
+        return Err(format!("--domain {stranger}: no member with this name is listed with --peer"));
     }
     if given.is_empty() {
         return Ok(Vec::new());
@@ -201,7 +201,8 @@ fn domains(members: &Members, given: &[(String, String)]) -> Result<Vec<Text>, S
             (Some((_, domain)), None) => Ok(domain.as_str().into()),
             (Some(_), Some(_)) => Err(format!("--domain {name} is given twice")),
             (None, _) => Err(format!(
-                "{name} has no --domain, and others have; give each member one, or none"
+                "{name} has no --domain, but other members do; specify a domain for every member \
+                 or for none"
             )),
         }
     };
@@ -232,7 +233,7 @@ fn members(args: &NodeArgs) -> Result<(Members, NodeIndex), String> {
     let members = Members::new(args.peers.iter().map(|(name, _)| name.as_str()))?;
     let me = members
         .index(&args.id)
-        .ok_or_else(|| format!("--id {} is not among the members given by --peer", args.id))?;
+        .ok_or_else(|| format!("--id {} is not one of the members listed with --peer", args.id))?;
     Ok((members, me))
 }
 
@@ -400,7 +401,7 @@ mod tests {
         );
         assert!(parse("--n 2 --domain n9=a").unwrap_err().contains("--domain n9"));
         assert!(parse("--n 2 --domain n1").unwrap_err().contains("NAME=DOMAIN"));
-        assert!(parse("--n 2 --version-read").unwrap_err().contains("belongs to --versions hlc"));
+        assert!(parse("--n 2 --version-read").unwrap_err().contains("requires --versions hlc"));
     }
 
     #[test]

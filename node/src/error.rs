@@ -23,7 +23,7 @@ pub enum NodeError {
     #[error(transparent)]
     Incarnation(#[from] IncarnationError),
     /// Another process has this data folder.
-    #[error("the data folder {path} is in use by another process", path = .path.display())]
+    #[error("the data directory {path} is in use by another process", path = .path.display())]
     DataInUse {
         /// The folder.
         path: PathBuf,
@@ -47,10 +47,10 @@ pub enum NodeError {
         source: io::Error,
     },
     /// A write or fsync of the log failed. Never retried: nobody knows what is durable then.
-    #[error("the log cannot be made durable, so this node ends")]
+    #[error("the node is exiting because it cannot write or fsync its log")]
     LogFailed(#[source] io::Error),
     /// A write to the trace failed. What it describes must not be seen, so the node ends.
-    #[error("the trace cannot be written, so this node ends")]
+    #[error("the node is exiting because it cannot write its trace")]
     TraceFailed(#[source] io::Error),
     /// The core must not take part any more. Says why and what to do.
     #[error("{0}")]

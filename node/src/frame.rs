@@ -22,7 +22,7 @@ pub const LENGTH_BYTES: usize = 4;
 #[non_exhaustive]
 pub enum FrameError {
     /// A length past the bound.
-    #[error("a frame of {length} bytes is announced, at most {bound} are allowed")]
+    #[error("the frame header announces {length} bytes; the maximum is {bound}")]
     TooLarge {
         /// What the sender announced, in bytes.
         length: usize,
@@ -30,7 +30,7 @@ pub enum FrameError {
         bound: usize,
     },
     /// A length of zero: there is no empty message.
-    #[error("a frame of 0 bytes is announced, at least 1 is needed")]
+    #[error("the frame header announces 0 bytes; a frame must have at least 1")]
     Empty,
 }
 

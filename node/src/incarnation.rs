@@ -17,7 +17,7 @@ const FILE: &str = "incarnation";
 #[non_exhaustive]
 pub enum IncarnationError {
     /// The disk refused.
-    #[error("the incarnation in {path} cannot be read or replaced", path = .path.display())]
+    #[error("the incarnation file {path} cannot be read or replaced", path = .path.display())]
     Io {
         /// The file.
         path: PathBuf,
@@ -26,7 +26,7 @@ pub enum IncarnationError {
     },
     /// The file holds something else than a number and a line end. It is only ever replaced as a
     /// whole, so this is damage, not a crash.
-    #[error("the incarnation in {path} is damaged: it holds `{content}`", path = .path.display())]
+    #[error("the incarnation file {path} is damaged: it contains `{content}`", path = .path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -34,7 +34,8 @@ pub enum IncarnationError {
         content: String,
     },
     /// Data without an incarnation: starting at 1 would give old versions to new values.
-    #[error("{path} is missing although the log holds data: the number of lives is lost", path = .path.display())]
+    #[error("the incarnation file {path} is missing although the log contains data, so the node \
+         cannot tell how often it has been started", path = .path.display())]
     Missing {
         /// The file.
         path: PathBuf,

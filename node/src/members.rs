@@ -33,14 +33,15 @@ impl Members {
         let mut names: Vec<Text> = names.into_iter().map(Text::from).collect();
         names.sort();
         if names.is_empty() {
-            return Err("no member is given".to_owned());
+            return Err("no members are specified".to_owned());
         }
         if names.len() > 1024 {
-            return Err(format!("{} members are given, at most 1024 are supported", names.len()));
+            return Err(format!("{} members are specified; the maximum is 1024", names.len()));
         }
         if let Some(name) = names.iter().find(|name| !is_a_name(name)) {
             return Err(format!(
-                "`{}` is no node name: 1 to {NAME_BYTES_MAX} of a-z A-Z 0-9 . _ - are",
+                "`{}` is not a valid node name; use 1 to {NAME_BYTES_MAX} characters from a-z A-Z \
+                 0-9 . _ -",
                 name.escape_default()
             ));
         }

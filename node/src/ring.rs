@@ -55,7 +55,7 @@ impl Ring {
     pub fn spread_over(self, domains: &[Text]) -> Ring {
         assert!(
             domains.is_empty() || domains.len() == self.members,
-            "a domain for each member, or none at all"
+            "either every member or no member must have a failure domain"
         );
         let number = |domain: &Text| {
             domains.iter().position(|first| first == domain).expect("it is in the list itself")

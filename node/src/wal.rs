@@ -59,7 +59,9 @@ impl<S: Storage> Wal<S> {
     /// has to end.
     pub fn commit(&mut self, batch: &mut Batch) -> io::Result<()> {
         if self.failed {
-            return Err(io::Error::other("the log failed before and takes nothing more"));
+            return Err(io::Error::other(
+                "the log accepts no more writes after an earlier failure",
+            ));
         }
         if batch.is_empty() {
             return Ok(());
@@ -78,7 +80,9 @@ impl<S: Storage> Wal<S> {
     /// What any step failed with. The log takes nothing more after that: the process has to end.
     pub fn replace(&mut self, records: &[Vec<u8>]) -> io::Result<()> {
         if self.failed {
-            return Err(io::Error::other("the log failed before and takes nothing more"));
+            return Err(io::Error::other(
+                "the log accepts no more writes after an earlier failure",
+            ));
         }
         let (mut content, mut batch, mut sequence) = (Vec::new(), Batch::default(), 0);
         for (place, record) in records.iter().enumerate() {

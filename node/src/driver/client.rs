@@ -137,7 +137,8 @@ fn take_request(payload: &[u8]) -> Result<Request, Refusal> {
     let id = request.header.id;
     if !is_readable(request.v) {
         let message = format!(
-            "format version {} is not spoken here, {FORMAT_VERSION} to {FORMAT_VERSION_READ_MAX} are",
+            "unsupported format version {}; this node supports versions {FORMAT_VERSION} to \
+             {FORMAT_VERSION_READ_MAX}",
             request.v
         );
         return Err(Refusal {
@@ -157,7 +158,7 @@ fn take_request(payload: &[u8]) -> Result<Request, Refusal> {
             if payload.len() > PUT_PAYLOAD_BYTES_MAX =>
         {
             too_large(format!(
-                "a write takes {} bytes, at most {PUT_PAYLOAD_BYTES_MAX} are allowed",
+                "the write is {} bytes long; the maximum is {PUT_PAYLOAD_BYTES_MAX}",
                 payload.len()
             ))
         }
@@ -170,14 +171,14 @@ fn take_request(payload: &[u8]) -> Result<Request, Refusal> {
             if key.len() > KEY_BYTES_MAX =>
         {
             too_large(format!(
-                "a key takes {} bytes, at most {KEY_BYTES_MAX} are allowed",
+                "the key is {} bytes long; the maximum is {KEY_BYTES_MAX}",
                 key.len()
             ))
         }
         RequestBody::Transaction { parts }
             if parts.iter().any(|part| part.key().len() > KEY_BYTES_MAX) =>
         {
-            too_large(format!("a key takes more than {KEY_BYTES_MAX} bytes"))
+            too_large(format!("a key is longer than the maximum of {KEY_BYTES_MAX} bytes"))
         }
         _ => Ok(request),
     }
@@ -214,7 +215,7 @@ async fn serve_link<M: PeerMessage>(
     let peer = match link::check_greeting(shared, greeting, None) {
         Ok(peer) => peer,
         Err(reason) => {
-            tracing::warn!(reason, "refused a peer");
+            tracing::warn!(reason, "rejected a connection from a peer");
             outbox.reply(&shared.stamped_frame(PeerBody::Refused(reason.into())));
             outbox.close();
             return std::future::pending().await;
@@ -234,5 +235,5 @@ async fn serve_link<M: PeerMessage>(
         Ok(()) => link.read(socket, decoder).await,
         Err(reason) => reason,
     };
-    tracing::debug!(peer = %greeting.node, reason, "the peer's link ended");
+    tracing::debug!(peer = %greeting.node, reason, "the connection from a peer was closed");
 }

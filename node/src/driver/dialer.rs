@@ -32,13 +32,13 @@ pub(super) async fn keep_connected<M: PeerMessage>(
         let (reason, was_up) = match timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await {
             Ok(Ok(socket)) => serve(&shared, peer, socket).await,
             Ok(Err(error)) => (error.to_string(), false),
-            Err(_) => ("no answer to the connect".to_owned(), false),
+            Err(_) => ("the connection attempt timed out".to_owned(), false),
         };
         if was_up {
             backoff.reset();
         }
         if was_up || reason != last_reason {
-            tracing::info!(peer = %shared.members.name(peer), reason, was_up, "no link");
+            tracing::info!(peer = %shared.members.name(peer), reason, was_up, "not connected to the peer");
         }
         last_reason = reason;
         sleep(backoff.next_wait()).await;

@@ -70,7 +70,10 @@ impl Journal {
         thread::Builder::new()
             .name("log".to_owned())
             .spawn(move || commit_all(wal, &works, &reports))
-            .map_err(|source| NodeError::System { action: "start the log's thread", source })?;
+            .map_err(|source| NodeError::System {
+                action: "start the write-ahead log thread",
+                source,
+            })?;
         let (collecting, idle) = (Work::default(), Some(Work::default()));
         Ok(Journal {
             collecting,
@@ -149,5 +152,5 @@ fn commit_all(mut wal: Wal<FileStorage>, works: &Receiver<Work>, reports: &mpsc:
 }
 
 fn ended() -> NodeError {
-    NodeError::LogFailed(std::io::Error::other("the log's thread ended"))
+    NodeError::LogFailed(std::io::Error::other("the write-ahead log thread exited"))
 }

@@ -61,14 +61,14 @@ impl<M: PeerMessage> Link<M> {
             space.reserve(READ_BYTES);
             tokio::select! {
                 outcome = socket.read_buf(space) => match outcome {
-                    Ok(0) => return "the peer closed it".to_owned(),
+                    Ok(0) => return "the peer closed the connection".to_owned(),
                     Ok(_) => silent_ticks = 0,
                     Err(error) => return error.to_string(),
                 },
                 _ = ticks.tick() => {
                     silent_ticks += 1;
                     if silent_ticks > SILENT_TICKS_MAX {
-                        return "nothing was heard on it".to_owned();
+                        return "the peer stopped responding".to_owned();
                     }
                     if self.side == Side::Dialled {
                         self.say(PeerBody::Ping {});
@@ -99,7 +99,7 @@ impl<M: PeerMessage> Link<M> {
                         .inbox
                         .send(inbound)
                         .await
-                        .map_err(|_| "the node ends".to_owned())?;
+                        .map_err(|_| "the node is shutting down".to_owned())?;
                     continue;
                 }
                 PeerBody::Ping {} => self.say(PeerBody::Pong {}),
@@ -107,7 +107,7 @@ impl<M: PeerMessage> Link<M> {
                     self.welcomed(&greeting).await?
                 }
                 PeerBody::Refused(reason) => {
-                    return Err(format!("the peer refused: {}", shown(&reason)));
+                    return Err(format!("the peer rejected the connection: {}", shown(&reason)));
                 }
                 PeerBody::Message(_)
                 | PeerBody::Welcome(_)
@@ -131,7 +131,7 @@ impl<M: PeerMessage> Link<M> {
             .inbox
             .send(Inbound::LinkUp { peer: self.peer })
             .await
-            .map_err(|_| "the node ends".to_owned())
+            .map_err(|_| "the node is shutting down".to_owned())
     }
 
     /// Says something that depends on no event of the core.
@@ -147,18 +147,18 @@ pub(super) fn check_greeting<M>(
     greeting: &Greeting,
     expected: Option<NodeIndex>,
 ) -> Result<NodeIndex, String> {
-    let stranger = || format!("`{}` is no other member of this cluster", shown(&greeting.node));
+    let stranger = || format!("`{}` is not a peer in this cluster", shown(&greeting.node));
     let peer = shared
         .members
         .index(&greeting.node)
         .filter(|_| greeting.node != shared.greeting.node)
         .ok_or_else(stranger)?;
     if expected.is_some_and(|expected| expected != peer) {
-        return Err(format!("`{}` answers at the address of another member", greeting.node));
+        return Err(format!("`{}` responded at the address of a different member", greeting.node));
     }
     if greeting.layout != shared.greeting.layout {
         return Err(format!(
-            "`{}` was started with other members, another --n or other --vnodes than this node",
+            "`{}` was started with a different member list, --n or --vnodes than this node",
             greeting.node
         ));
     }
@@ -172,7 +172,7 @@ fn parse<M: PeerMessage>(payload: &[u8]) -> Result<PeerFrame<M>, String> {
             Ok(newer) if newer.v > FORMAT_VERSION => {
                 Ok(PeerFrame { v: newer.v, header: newer.header, body: PeerBody::Other {} })
             }
-            _ => Err(format!("a frame cannot be read: {}", shown(&error.to_string()))),
+            _ => Err(format!("cannot decode a frame: {}", shown(&error.to_string()))),
         }
     })
 }

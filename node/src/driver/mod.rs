@@ -92,7 +92,7 @@ pub fn run<C: Core>(config: &DriverConfig, make: impl FnOnce(u64) -> C) -> Resul
     let mut core = make(incarnation);
     let (wal, recovered) = Wal::recover(storage, &wal_path, &mut |record| core.load(record))?;
     if recovered.bytes_cut > 0 {
-        tracing::warn!(bytes = recovered.bytes_cut, "cut a torn last batch off the log");
+        tracing::warn!(bytes = recovered.bytes_cut, "truncated a torn batch at the end of the log");
     }
     let trace = Sink::open(&config.trace, config.gate.as_deref())
         .map_err(|source| file_error("open", &config.trace, source))?;
@@ -100,7 +100,7 @@ pub fn run<C: Core>(config: &DriverConfig, make: impl FnOnce(u64) -> C) -> Resul
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|source| NodeError::System { action: "build the runtime", source })?;
+        .map_err(|source| NodeError::System { action: "start the async runtime", source })?;
     let journal = journal::Journal::start(wal)?;
     tracing::info!(
         incarnation,
@@ -119,7 +119,7 @@ async fn serve<C: Core>(
     tracer: Tracer<Sink>,
     journal: journal::Journal,
 ) -> Result<(), NodeError> {
-    let signal_error = |source| NodeError::System { action: "handle signals", source };
+    let signal_error = |source| NodeError::System { action: "install signal handlers", source };
     let mut terminate = signal(SignalKind::terminate()).map_err(signal_error)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(signal_error)?;
     let listener = TcpListener::bind(config.listen)

@@ -167,7 +167,7 @@ impl<C: Core> Node<C> {
             None => outbox.push(&frame),
         };
         if !pushed {
-            tracing::debug!(peer = %self.shared.members.name(to), "too much waits for this peer, a message is dropped");
+            tracing::debug!(peer = %self.shared.members.name(to), "the send queue for this peer is full; dropping a message");
         } else if let PeerBody::Message(message) = &frame.body
             && let Some(event) = self.core.sent(to, message, stamp)
         {

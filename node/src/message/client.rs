@@ -191,10 +191,11 @@ impl TryFrom<RequestMembers> for RequestBody {
         let mut known = found.into_iter().flatten();
         match (known.next(), known.next()) {
             (Some(body), None) => Ok(body),
-            (None, _) => Err(
-                "the body names no known request: get, put, cas, delete, append, transaction, session, change, transfer, status, replicas",
-            ),
-            (Some(_), Some(_)) => Err("the body names more than one request"),
+            (None, _) => {
+                Err("the body contains no known request; expected one of get, put, cas, delete, \
+                 append, transaction, session, change, transfer, status, replicas")
+            }
+            (Some(_), Some(_)) => Err("the body contains more than one request"),
         }
     }
 }
@@ -335,9 +336,12 @@ impl Outcome {
     /// A definite failure, because another node leads.
     pub fn not_leader(leader: Option<Text>) -> Outcome {
         let message = match &leader {
-            Some(leader) => format!("`{leader}` leads, ask there"),
-            None => "this node does not lead and knows of no leader, ask another one or later"
-                .to_owned(),
+            Some(leader) => format!("this node is not the leader; send the request to `{leader}`"),
+            None => {
+                "this node is not the leader and does not know who is; try another node, or retry \
+                 later"
+                    .to_owned()
+            }
         };
         Outcome::Failed { kind: "not-leader".into(), message: message.into(), leader }
     }

@@ -6,16 +6,18 @@ use crate::members::{Members, NodeIndex, Text};
 /// Where the counter of a new version comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum VersionScheme {
-    /// One more than the largest in a majority of the replicas. The correct one.
+    /// One more than the highest version on a majority of the replicas. This is the correct scheme.
     Quorum,
-    /// The coordinator's wall clock in ns. Wrong as soon as clocks differ by more than a put takes.
+    /// The coordinator's wall-clock time in ns. Incorrect when clock skew exceeds the duration of a
+    /// put.
     WallClock,
-    /// The coordinator's own count of puts. Wrong as soon as two coordinators write one key.
+    /// A counter of puts local to the coordinator. Incorrect when two coordinators write the same
+    /// key.
     CoordinatorLocal,
-    /// A hybrid logical clock: the wall clock, but past everything this node has heard of. Wrong
-    /// when clocks differ, as a wall clock is, unless replicas are asked first.
+    /// A hybrid logical clock: the wall clock, advanced past every timestamp that the node has
+    /// seen. Incorrect under clock skew, unless `--version-read` is also set.
     Hlc,
-    /// Version vectors: concurrent puts are kept side by side, and a get returns all of them.
+    /// Version vectors: concurrent puts are kept as siblings, and a get returns all of them.
     Vector,
 }
 
@@ -35,12 +37,13 @@ impl VersionScheme {
 /// When a tombstone may go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Reaping {
-    /// Once nothing older can come to any home replica any more. The correct one.
+    /// Purge a tombstone once no older write can reach any replica of its key. This is the correct
+    /// rule.
     Safe,
-    /// Each replica lets it go after a time. Wrong as soon as a replica, a hint or a message was
-    /// away for longer.
+    /// Each replica purges a tombstone after a grace period. Incorrect when a replica is down, or a
+    /// hint or message is delayed, for longer than that period.
     Grace,
-    /// Never.
+    /// Never purge tombstones.
     Never,
 }
 
@@ -136,18 +139,20 @@ impl QuorumConfig {
             return Err(format!("--w {} is not between 1 and --n {}", self.w, self.n));
         }
         if self.vnodes == 0 {
-            return Err("--vnodes 0 leaves no place on the ring; give at least 1".to_owned());
+            return Err("--vnodes is 0; it must be at least 1".to_owned());
         }
         if !self.domains.is_empty() && self.domains.len() != members {
             let given = self.domains.len();
             return Err(format!(
-                "{given} of {members} members have a --domain; give each one, or none"
+                "only {given} of {members} members have a --domain; specify a domain for every \
+                 member or for none"
             ));
         }
         if self.version_read && self.versions != VersionScheme::Hlc {
             let scheme = self.versions.name();
             return Err(format!(
-                "--version-read belongs to --versions hlc; the scheme `{scheme}` decides itself whether it asks"
+                "--version-read requires --versions hlc; with `{scheme}`, the scheme itself \
+                 determines whether a put reads versions first"
             ));
         }
         if self.call_timeout_ms == 0 || self.op_timeout_ms == 0 {
@@ -250,7 +255,7 @@ mod tests {
         );
         assert!(config(5, 3, 2, 0).check().unwrap_err().contains("--w 0"));
         let odd = QuorumConfig { version_read: true, ..config(5, 3, 2, 2) };
-        assert!(odd.check().unwrap_err().contains("the scheme `quorum`"));
+        assert!(odd.check().unwrap_err().contains("with `quorum`, the scheme itself"));
     }
 
     #[test]

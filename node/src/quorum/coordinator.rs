@@ -129,7 +129,7 @@ impl Coordinator {
         out: &mut Outgoing<'_>,
     ) {
         if self.open.len() >= OPEN_MAX || self.open_bytes + work.byte_count() > OPEN_BYTES_MAX {
-            let message = format!("{} operations are open already", self.open.len());
+            let message = format!("{} operations are already in progress", self.open.len());
             return out.reply(client, Outcome::failed("overloaded", message));
         }
         self.last_op += 1;
@@ -234,7 +234,7 @@ impl Coordinator {
             }
             Made::Exhausted => {
                 let message = format!(
-                    "a replica holds counter {}, and there is no version above it",
+                    "cannot assign a higher version: a replica already has the version counter {}",
                     seen.counter
                 );
                 self.finish(now, number, open, Outcome::failed("version-exhausted", message), out);

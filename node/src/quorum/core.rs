@@ -178,7 +178,7 @@ impl QuorumCore {
     fn member(&self, name: &str) -> Result<NodeIndex, String> {
         let member = self.config.members.index(name);
         member.ok_or_else(|| {
-            format!("a record names `{}`, which is no member", name.escape_default())
+            format!("a log record refers to `{}`, which is not a member", name.escape_default())
         })
     }
 
@@ -246,7 +246,13 @@ impl QuorumCore {
             }
             RequestBody::Delete { key } => self.begin_put(now, client, header, key, None, out),
             _ => {
-                out.reply(client, Outcome::failed("bad-request", "not a request for the store"));
+                out.reply(
+                    client,
+                    Outcome::failed(
+                        "bad-request",
+                        "this store does not support this type of request",
+                    ),
+                );
             }
         }
     }

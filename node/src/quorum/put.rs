@@ -64,7 +64,10 @@ impl Put {
 
     /// The put has its version, once and for ever; the next calls carry the value.
     pub(super) fn assign(&mut self, version: Version, vector: Vector) {
-        assert!(matches!(self.stage, Stage::Versions { .. }), "a put gets one version");
+        assert!(
+            matches!(self.stage, Stage::Versions { .. }),
+            "a put must be assigned only one version"
+        );
         let cell = Cell::of(Stored { version: version.clone(), value: self.value.clone(), vector });
         self.stage = Stage::Acknowledgements { cell, version, acks: Vec::new() };
     }

@@ -134,10 +134,10 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Entry, String> {
         clock: Option<ClockRecord>,
     }
     let members: Members = serde_json::from_slice(bytes)
-        .map_err(|error| format!("a record cannot be read: {error}"))?;
+        .map_err(|error| format!("cannot decode a log record: {error}"))?;
     if !is_readable(members.v) {
         return Err(format!(
-            "a record has format version {}, which this build does not read",
+            "a log record has format version {}, which this build does not support",
             members.v
         ));
     }
@@ -148,7 +148,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Entry, String> {
         .or(members.reap.map(Body::Reap))
         .or(members.clock.map(Body::Clock))
         .map(entry_of)
-        .ok_or_else(|| "a record says nothing that this build knows".to_owned())
+        .ok_or_else(|| "a log record has no content that this build recognizes".to_owned())
 }
 
 fn entry_of(body: Body) -> Entry {
@@ -234,7 +234,9 @@ mod tests {
         assert!(decode(text(3).as_bytes()).unwrap_err().contains("format version 3"));
         assert!(decode(b"\xff").is_err());
         assert!(
-            decode(br#"{"v":1,"later":{}}"#).unwrap_err().contains("nothing that this build knows")
+            decode(br#"{"v":1,"later":{}}"#)
+                .unwrap_err()
+                .contains("no content that this build recognizes")
         );
     }
 }

@@ -85,20 +85,21 @@ impl RaftCore {
     fn change_refused(&self, add: &BTreeSet<Text>, remove: &BTreeSet<Text>) -> Option<String> {
         let (index, membership) = self.configs.latest();
         if !self.has_committed_in_its_term() && !self.has(Bug::R30) {
-            return Some("this leader has not yet committed an entry of its term".to_owned());
+            return Some("this leader has not yet committed an entry in its term".to_owned());
         }
         let is_busy = self.leading().is_some_and(|leader| leader.change.is_some());
         if (is_busy || index > self.commit || membership.is_joint()) && !self.has(Bug::R30) {
-            return Some("another change is not finished".to_owned());
+            return Some("another membership change is still in progress".to_owned());
         }
         if add.is_empty() && remove.is_empty() {
-            return Some("nobody is to be added or removed".to_owned());
+            return Some("the request does not add or remove any member".to_owned());
         }
         if let Some(member) =
             add.iter().find(|member| node_of(&self.config.nodes, member).is_none())
         {
             return Some(format!(
-                "`{member}` is no node given by --peer, nor one with a number behind a dot"
+                "unknown member `{member}`; expected NAME or NAME.NUMBER, where NAME is a node \
+                 listed with --peer"
             ));
         }
         if let Some(member) = add
@@ -106,15 +107,15 @@ impl RaftCore {
             .find(|member| membership.voters.contains(*member) || remove.contains(*member))
         {
             return Some(format!(
-                "`{member}` cannot be added: it votes already, or is to be removed"
+                "`{member}` cannot be added: it is already a voter, or the same request removes it"
             ));
         }
         let everybody = membership.everybody();
         if let Some(member) = remove.iter().find(|member| !everybody.contains(*member)) {
-            return Some(format!("`{member}` cannot be removed: it is no member"));
+            return Some(format!("`{member}` cannot be removed: it is not a member"));
         }
         if membership.voters.union(add).all(|voter| remove.contains(voter)) {
-            return Some("nobody would be left to vote".to_owned());
+            return Some("the change would leave the cluster without voters".to_owned());
         }
         None
     }
@@ -184,9 +185,10 @@ impl RaftCore {
         if let Some(change) = leader.change.take_if(|change| now_ns >= change.deadline_ns) {
             let message = match change.stage {
                 Stage::Learning => {
-                    "those to be added did not catch up in time; they stay learners, ask again"
+                    "the new members did not catch up in time and remain learners; retry the \
+                     request"
                 }
-                Stage::Deciding => "the change is in the log and not yet committed",
+                Stage::Deciding => "the membership change is in the log but not yet committed",
             };
             step.reply(change.client, Outcome::unknown("timeout", message));
         }

@@ -121,14 +121,22 @@ impl RaftCore {
                 return step.reply(client, Outcome::Replicas { nodes: voters.collect() });
             }
             RequestBody::Status {} | RequestBody::Hello(_) => {
-                return step
-                    .reply(client, Outcome::failed("bad-request", "not a request for the store"));
+                return step.reply(
+                    client,
+                    Outcome::failed(
+                        "bad-request",
+                        "this store does not support this type of request",
+                    ),
+                );
             }
         };
         if header.session.is_some() && header.seq.is_none() {
             return step.reply(
                 client,
-                Outcome::failed("bad-request", "a command of a session needs `seq` in its header"),
+                Outcome::failed(
+                    "bad-request",
+                    "a command in a session must have `seq` in its header",
+                ),
             );
         }
         let command = Command::Write {
@@ -148,11 +156,11 @@ impl RaftCore {
         if leader.transfer.is_some() {
             return Some(Outcome::failed(
                 "transferring",
-                "the leadership is being handed over, ask again soon",
+                "a leadership transfer is in progress; retry shortly",
             ));
         }
         if self.pending.count() >= OPEN_MAX || self.pending.bytes >= OPEN_BYTES_MAX {
-            let message = format!("{} commands are on their way already", self.pending.count());
+            let message = format!("{} commands are already in progress", self.pending.count());
             return Some(Outcome::failed("overloaded", message));
         }
         None
@@ -221,10 +229,12 @@ impl RaftCore {
         trace_ack(step, index, open, "unknown");
         let message = match kind {
             "timeout" => format!(
-                "not committed within {} ms or the request's own deadline",
+                "the command was not committed within {} ms or before the request's deadline",
                 self.config.op_timeout_ms
             ),
-            _ => "this node leads no more; a later leader may commit it or not".to_owned(),
+            _ => "this node is no longer the leader; a later leader may or may not commit the \
+                 command"
+                .to_owned(),
         };
         step.reply(open.waiting.client, Outcome::unknown(kind, message));
     }
@@ -248,7 +258,8 @@ impl RaftCore {
                 change.client,
                 Outcome::unknown(
                     "leader-changed",
-                    "this node leads no more; the next leader ends what is begun",
+                    "this node is no longer the leader; the next leader will finish the \
+                     membership change if it has started",
                 ),
             );
         }

@@ -10,12 +10,12 @@ use crate::members::{Members, NodeIndex, Text};
 /// How reads are served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Reads {
-    /// The leader asks a majority whether it still leads (Ongaro 2014, §6.4)
+    /// The leader confirms its leadership with a majority before it responds (Ongaro 2014, §6.4)
     ReadIndex,
-    /// The leader trusts its wall clock for a while after a majority answered; wrong if that clock
-    /// is set back or slow
+    /// The leader serves reads locally while it holds a lease from a majority; incorrect if its
+    /// wall clock is set back or runs slow
     Lease,
-    /// Every node answers from its own state; stale reads are expected
+    /// Every node serves reads from its local state, so stale reads are expected
     Local,
 }
 
@@ -82,7 +82,7 @@ impl RaftConfig {
             ("--op-timeout-ms", self.op_timeout_ms),
         ] {
             if value == 0 {
-                return Err(format!("{option} 0 is not at least 1"));
+                return Err(format!("{option} is 0; it must be at least 1"));
             }
         }
         if node_of(&self.nodes, &self.member) != Some(self.me) {
@@ -90,16 +90,16 @@ impl RaftConfig {
             return Err(format!("--member {} is neither {node} nor {node}.NUMBER", self.member));
         }
         if self.voters.is_empty() {
-            return Err("--voters names nobody".to_owned());
+            return Err("--voters is empty".to_owned());
         }
         if let Some(stranger) =
             self.voters.iter().find(|voter| node_of(&self.nodes, voter).is_none())
         {
-            return Err(format!("`{stranger}` in --voters is no node given by --peer"));
+            return Err(format!("`{stranger}` in --voters is not a node listed with --peer"));
         }
         if !self.join && !self.voters.contains(&self.member) {
             return Err(format!(
-                "{} is not among the first voters ({}): start it with --join and add it later",
+                "{} is not one of the initial voters ({}); start it with --join and add it later",
                 self.member,
                 self.voters.iter().map(AsRef::as_ref).collect::<Vec<_>>().join(",")
             ));
@@ -158,7 +158,7 @@ mod tests {
             config.check().unwrap_err()
         };
         assert!(check(|config| config.heartbeat_ms = 76).contains("--heartbeat-ms 76"));
-        assert!(check(|config| config.snapshot_every = 0).contains("--snapshot-every 0"));
+        assert!(check(|config| config.snapshot_every = 0).contains("--snapshot-every is 0"));
         assert!(check(|config| config.member = "n2".into()).contains("--member n2"));
         assert!(check(|config| config.voters = ["n9"].map(Text::from).into()).contains("`n9`"));
         assert!(check(|config| config.voters = ["n2"].map(Text::from).into()).contains("--join"));

@@ -238,7 +238,7 @@ impl RaftCore {
                 if entry.index() != self.log.last_index() + 1 {
                     let expected = self.log.last_index() + 1;
                     return Err(format!(
-                        "entry {} stands where entry {expected} belongs",
+                        "found log entry {} where entry {expected} was expected",
                         entry.index()
                     ));
                 }

@@ -176,8 +176,10 @@ impl RaftCore {
         let member = self.member();
         let node = self.config.nodes.name(self.config.me);
         let reason = format!(
-            "`{from}` knows member `{member}` with other data, so those here are new or foreign: a member that lost its data has forgotten \
-             its votes; start this node with an empty folder, --join and a new --member {node}.NUMBER, and add that member"
+            "`{from}` knows member `{member}` with other data, so this node's data directory is new \
+             or belongs to another member; a member that lost its data has also lost its votes, \
+             so start this node with an empty data directory, --join and a new --member \
+             {node}.NUMBER, then add that member to the cluster"
         );
         self.is_stopped = true;
         step.effects.push(Effect::Stop { reason });

@@ -85,14 +85,19 @@ impl Answer {
             Answer::TooLarge {} => Outcome::failed(
                 "too-large",
                 format!(
-                    "a value, or all that is read, would have more than {APPENDED_BYTES_MAX} bytes"
+                    "a value, or the total size of the values read, would exceed \
+                     {APPENDED_BYTES_MAX} bytes"
                 ),
             ),
             Answer::Expired {} => Outcome::unknown(
                 "session-expired",
-                "the session is closed or the sequence too old: refused now, but an earlier try may have happened",
+                "the session is closed or the sequence number is too old; this attempt was \
+                 rejected, but an earlier attempt may have taken effect",
             ),
-            Answer::Nothing {} => Outcome::unknown("internal", "the entry answers no request"),
+            Answer::Nothing {} => Outcome::unknown(
+                "internal",
+                "the log entry does not correspond to a client request",
+            ),
         }
     }
 }
@@ -243,11 +248,11 @@ impl Machine {
     /// # Errors
     /// A sentence if it is none of a version this build reads.
     pub fn decode(text: &str) -> Result<Machine, String> {
-        let unreadable = |error| format!("a snapshot cannot be read: {error}");
+        let unreadable = |error| format!("cannot decode a snapshot: {error}");
         let decoded: Encoded<Text> = serde_json::from_str(text).map_err(unreadable)?;
         if !is_readable(decoded.v) {
             return Err(format!(
-                "a snapshot has format version {}, which this build does not read",
+                "a snapshot has format version {}, which this build does not support",
                 decoded.v
             ));
         }

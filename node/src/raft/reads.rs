@@ -175,7 +175,7 @@ impl RaftCore {
             return step.reply(client, Outcome::not_leader(self.leader_node()));
         }
         if self.reads.count() >= OPEN_MAX {
-            let message = format!("{} reads are on their way already", self.reads.count());
+            let message = format!("{} reads are already in progress", self.reads.count());
             return step.reply(client, Outcome::failed("overloaded", message));
         }
         let number = self.reads.add(read);
@@ -317,7 +317,7 @@ impl RaftCore {
             let Some(read) = self.reads.take(number) else { return };
             self.reads.waiting.retain(|waiting| *waiting != number);
             if let Asker::Client { client, .. } = read.asker {
-                let message = "no majority confirmed in time who leads";
+                let message = "a majority did not confirm this node's leadership in time";
                 step.reply(client, Outcome::failed("no-quorum", message));
             }
         }

@@ -68,7 +68,7 @@ pub(super) fn encode(record: &Record) -> Vec<u8> {
 /// # Errors
 /// A sentence if it is no record of a version this node reads.
 pub(super) fn decode(bytes: &[u8]) -> Result<Record, String> {
-    let unreadable = |error| format!("a record cannot be read: {error}");
+    let unreadable = |error| format!("cannot decode a log record: {error}");
     match serde_json::from_slice::<Versioned<Record>>(bytes) {
         Ok(versioned) if is_readable(versioned.v) => Ok(versioned.is),
         Ok(versioned) => Err(too_new(versioned.v)),
@@ -80,7 +80,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Record, String> {
 }
 
 fn too_new(v: u32) -> String {
-    format!("a record has format version {v}, which this build does not read")
+    format!("a log record has format version {v}, which this build does not support")
 }
 
 /// A snapshot's text in pieces that fit into records.

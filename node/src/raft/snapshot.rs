@@ -156,8 +156,9 @@ impl RaftCore {
 
     /// A part of a snapshot on the disk.
     pub(super) fn load_part(&mut self, part: &Text) -> Result<(), String> {
-        let mut incoming =
-            self.incoming.take().ok_or("a part of a snapshot stands behind no snapshot")?;
+        let mut incoming = self.incoming.take().ok_or(
+            "the log contains a snapshot chunk that does not follow the start of a snapshot",
+        )?;
         incoming.data.push_str(part);
         if !incoming.is_complete() {
             self.incoming = Some(incoming);

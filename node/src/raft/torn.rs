@@ -64,7 +64,13 @@ impl RaftCore {
         let Draft { seen, written } = match self.machine.draft(parts) {
             Ok(draft) => draft,
             Err(Refusal::Number) => {
-                return step.reply(client, Outcome::failed("refused", "a number is too small"));
+                return step.reply(
+                    client,
+                    Outcome::failed(
+                        "refused",
+                        "an addition would give a negative or invalid number",
+                    ),
+                );
             }
             Err(Refusal::TooLarge) => {
                 return step.reply(client, Outcome::failed("too-large", "the values are too long"));
@@ -136,7 +142,8 @@ impl RaftCore {
         match self.refusal() {
             None => self.begin_next(step, client, torn),
             Some(_) => {
-                let message = "this node leads no more, and a part was applied";
+                let message =
+                    "this node is no longer the leader, and the transaction was partially applied";
                 step.reply(client, Outcome::unknown("leader-changed", message));
             }
         }

@@ -39,7 +39,7 @@ impl RaftCore {
             return step.reply(client, Outcome::Transferred { leader });
         }
         if !self.configs.latest().1.voters.contains(to) {
-            let message = format!("`{to}` does not vote here");
+            let message = format!("`{to}` is not a voter in this cluster");
             return step.reply(client, Outcome::failed("change-refused", message));
         }
         // The target needs an election timeout at most, or will not make it.
@@ -76,7 +76,10 @@ impl RaftCore {
         let now_ns = step.now.mono_ns;
         let late = |transfer: &mut Transfer| now_ns >= transfer.deadline_ns;
         if let Some(transfer) = self.leader_mut().and_then(|leader| leader.transfer.take_if(late)) {
-            let message = format!("`{}` did not take over in time, and may still try", transfer.to);
+            let message = format!(
+                "`{}` did not become leader in time, but may still start an election",
+                transfer.to
+            );
             step.reply(transfer.client, Outcome::unknown("timeout", message));
         }
     }
@@ -95,7 +98,10 @@ impl RaftCore {
         if let Some(handover) = self.handover.take_if(|handover| now_ns >= handover.deadline_ns) {
             step.reply(
                 handover.client,
-                Outcome::unknown("timeout", "this node leads no more and knows of no leader yet"),
+                Outcome::unknown(
+                    "timeout",
+                    "this node is no longer the leader and does not know the new leader yet",
+                ),
             );
         }
     }

@@ -21,7 +21,10 @@ impl Chance {
     /// # Panics
     /// If the name is longer.
     pub fn new(seed: u64, concern: &str) -> Chance {
-        assert!(concern.len() <= 24, "`{concern}` does not fit into the key beside the seed");
+        assert!(
+            concern.len() <= 24,
+            "the generator name `{concern}` is too long to combine with the seed"
+        );
         let mut key = [0; 32];
         key[..8].copy_from_slice(&seed.to_le_bytes());
         key[8..8 + concern.len()].copy_from_slice(concern.as_bytes());

@@ -413,7 +413,7 @@ impl<C: Core> Cluster<C> {
     }
 
     fn send(&mut self, from: NodeIndex, to: NodeIndex, message: C::Message) {
-        assert_ne!(from, to, "a core sends to itself");
+        assert_ne!(from, to, "a node sent a message to itself");
         self.counts.messages += 1;
         let from_life = self.node(from).life;
         let lamport = self.process(from).lamport.tick();

@@ -43,7 +43,7 @@ pub(super) fn caught<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     done.map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-        let place = PLACE.take().unwrap_or_else(|| "an unknown place".into());
+        let place = PLACE.take().unwrap_or_else(|| "an unknown location".into());
         format!("panicked at {place}:\n{}", text.unwrap_or("without a message"))
     })
 }

@@ -13,7 +13,7 @@ use super::storage::Storage;
 #[non_exhaustive]
 pub enum WalError {
     /// The disk refused.
-    #[error("the log {path} cannot be read or cut", path = .path.display())]
+    #[error("the log {path} cannot be read or truncated", path = .path.display())]
     Io {
         /// The file.
         path: PathBuf,
@@ -70,7 +70,8 @@ pub(super) fn recover(
             {
                 let expected = recovered.batches + 1;
                 let what = format!(
-                    "batch {expected} is broken, but batch {sequence} at byte {place} is whole"
+                    "batch {expected} is corrupt, but the later batch {sequence} at byte {place} \
+                     is intact"
                 );
                 return Err(damaged(offset, what));
             }
@@ -82,14 +83,17 @@ pub(super) fn recover(
             return Err(damaged(
                 offset,
                 format!(
-                    "batch {} stands where batch {} belongs",
+                    "found batch {} where batch {} was expected",
                     header.sequence,
                     recovered.batches + 1
                 ),
             ));
         }
         let Some(records) = batch::records(&payload, header.records) else {
-            return Err(damaged(offset, "the records do not fill the batch".to_owned()));
+            return Err(damaged(
+                offset,
+                "the sizes of the records do not add up to the size of the batch".to_owned(),
+            ));
         };
         for record in records {
             load(record).map_err(|what| damaged(offset, what))?;

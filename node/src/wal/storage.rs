@@ -138,7 +138,7 @@ impl Storage for FileStorage {
         let (Some(directory), Some(name)) =
             (self.path.parent(), self.path.file_name().and_then(OsStr::to_str))
         else {
-            return Err(io::Error::other("the file has no folder or no name"));
+            return Err(io::Error::other("the path has no parent directory or no file name"));
         };
         if self.planted.has(Bug::R39) {
             disk::rename_over(directory, name, content)?;

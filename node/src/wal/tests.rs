@@ -188,7 +188,7 @@ fn refuses_a_log_with_a_batch_missing() {
     let (bytes, starts) = three_batches();
     let without_second = [&bytes[..starts[1]], &bytes[starts[2]..]].concat();
     let error = recover(&TestDisk::holding(&without_second)).unwrap_err();
-    assert!(error.to_string().contains("batch 3 stands where batch 2 belongs"), "{error}");
+    assert!(error.to_string().contains("found batch 3 where batch 2 was expected"), "{error}");
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn a_failed_fsync_is_final() {
     assert!(wal.commit(&mut batch(&[b"a"])).is_err());
     disk.state.lock().unwrap().fail_sync = false;
     assert!(
-        wal.commit(&mut batch(&[b"b"])).unwrap_err().to_string().contains("takes nothing more")
+        wal.commit(&mut batch(&[b"b"])).unwrap_err().to_string().contains("accepts no more writes")
     );
     assert_eq!(disk.state.lock().unwrap().syncs, 1, "the fsync was tried again");
 }

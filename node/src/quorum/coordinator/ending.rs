@@ -63,7 +63,7 @@ impl Coordinator {
                 let majority = self.config.majority();
                 Outcome::failed(
                     "no-quorum",
-                    format!("fewer than {majority} replicas told their version within {ms} ms"),
+                    format!("fewer than {majority} replicas reported their version within {ms} ms"),
                 )
             }
             Work::Get(get) if !get.is_decided() => Outcome::failed(
@@ -72,7 +72,7 @@ impl Coordinator {
             ),
             Work::Get(_) => Outcome::failed(
                 "no-quorum",
-                format!("fewer than {w} replicas took the write-back within {ms} ms"),
+                format!("fewer than {w} replicas acknowledged the write-back within {ms} ms"),
             ),
         }
     }
