@@ -1,5 +1,7 @@
 //! `squall list`: the registries, printed.
 
+mod needs;
+
 use squall_node::bugs::{BUGS, BugInfo, HARMLESS};
 
 use crate::exit;
@@ -18,13 +20,13 @@ pub(super) struct ListArgs {
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum What {
-    /// Databases that can be tested, with the verdict each setting is expected to get
+    /// Databases that Squall can test, with the expected verdict for each configuration
     Systems,
-    /// Operations that clients can send
+    /// Workloads that clients can run, and how each is checked
     Workloads,
-    /// Faults that can be injected
+    /// Faults that Squall can inject, and what each needs from the machine and the store
     Faults,
-    /// Planted bugs that `squall zoo` looks for, with their sources
+    /// Bugs planted in the built-in stores for `squall zoo` to find, with their sources
     Bugs,
 }
 
@@ -47,7 +49,7 @@ fn systems() -> String {
         for (setting, verdict) in system.expected {
             text.push_str(&format!("{:<14}{setting}: {verdict}\n", ""));
         }
-        text.push_str(&format!("{:<14}claims to survive: {}\n", "", system.fault_model));
+        text.push_str(&format!("{:<14}claims to tolerate: {}\n", "", system.fault_model));
         if let Err(missing) = (system.available)() {
             text.push_str(&format!("{:<14}not available on this machine: {missing}\n", ""));
         }
@@ -61,11 +63,13 @@ fn workloads() -> String {
         .chain(squall_workloads::TRANSACTION_WORKLOADS)
         .chain([&feeds::WORKLOAD])
         .map(|info| {
-            format!("{:<13}{}\n{:<15}judged as: {}\n", info.name, info.about, "", info.model)
+            format!("{:<13}{}\n{:<15}checked as: {}\n", info.name, info.about, "", info.model)
         })
         .chain([format!(
-            "{:<13}all that the store can do, side by side, each kind on keys of its own\n{:<15}judged as: each kind by its own model\n",
-            crate::plan::MIXED, ""
+            "{:<13}every workload that the store supports, run concurrently, each on its own \
+             keys\n{:<15}checked as: each workload against its own model\n",
+            crate::plan::MIXED,
+            ""
         )])
         .collect()
 }
@@ -74,7 +78,7 @@ fn bugs() -> String {
     let line = |info: &BugInfo| {
         let waits = info
             .waits_for
-            .map_or_else(String::new, |fault| format!("{:<6}needs the fault {fault}\n", ""));
+            .map_or_else(String::new, |fault| format!("{:<6}requires the fault {fault}\n", ""));
         let settings = if info.settings.is_empty() {
             String::new()
         } else {
@@ -83,7 +87,8 @@ fn bugs() -> String {
         let (id, what, breaks, source) = (info.bug.id(), info.what, info.breaks, info.source);
         let faults = info.faults.join(",");
         format!(
-            "{id:<6}{what}\n{:<6}breaks: {breaks}; found with: {faults}{settings}\n{:<6}source: {source}\n{waits}",
+            "{id:<6}{what}\n{:<6}violates: {breaks}; found with: {faults}{settings}\n{:<6}source: \
+             {source}\n{waits}",
             "", ""
         )
     };
@@ -93,17 +98,8 @@ fn bugs() -> String {
 fn faults() -> String {
     let width = squall_nemeses::FAULTS.iter().map(|info| info.name.len() + 2).max().unwrap_or(0);
     let line = |info: &squall_nemeses::FaultInfo| {
-        let group = info
-            .controller()
-            .map(|controller| format!("a control group for {} on this machine", controller.name()));
-        let domains = info.is_by_domain().then(|| "failure domains (`--topology`)".into());
-        let balancer = info.is_of_balancer().then(|| "a load balancer (`--lb`)".into());
-        let spares = info.needs_spares().then(|| "spare nodes (`--spares`)".into());
-        let domains = domains.into_iter().chain(balancer).chain(spares);
-        let needs: Vec<String> =
-            info.needs.iter().map(|need| need.to_string()).chain(group).chain(domains).collect();
-        let needs = if needs.is_empty() { "nothing".into() } else { needs.join(", ") };
-        format!("{:<width$}{}\n{:<width$}  needs: {needs}\n", info.name, info.about, "")
+        let needs = needs::lines(info).into_iter().map(|need| format!("{:<width$}  {need}\n", ""));
+        format!("{:<width$}{}\n{}", info.name, info.about, needs.collect::<String>())
     };
     let profile = |profile: &Profile| {
         let (name, about, kinds) = (profile.name, profile.about, profile.kinds.join(", "));
@@ -111,5 +107,8 @@ fn faults() -> String {
     };
     let kinds: String = squall_nemeses::FAULTS.iter().map(line).collect();
     let profiles: String = PROFILES.iter().map(profile).collect();
-    format!("{kinds}\nprofiles (sets of kinds with their timing and targets):\n{profiles}")
+    format!(
+        "{kinds}\n  Run `squall doctor` to see which of these features this machine has.\n\n\
+         profiles (named sets of faults, with their timing and target nodes):\n{profiles}"
+    )
 }

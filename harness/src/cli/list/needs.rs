@@ -1,0 +1,172 @@
+//! What a kind of fault needs from the machine, the store and the run, for `squall list faults`.
+//!
+//! No fault is named here. The answers come from what a run consults: the fault's [`Mechanism`] and
+//! cgroup controller, the catalogue of `squall doctor`, and [`Abilities::refuses`] for links.
+
+use squall_nemeses::link::Quality;
+use squall_nemeses::links::{Abilities, Shaping};
+use squall_nemeses::{Dice, FaultInfo, Mechanism, clock};
+
+use crate::doctor::{Feature, Need};
+use crate::seed::generator;
+
+/// How many faults of a kind are generated to cover its variants, such as loss in bursts.
+const SAMPLES: usize = 64;
+
+/// The features that decide the [`Abilities`] of the `kernel` network, with their names. Either
+/// variant of iptables can be the packet filter.
+const KERNEL_FEATURES: [&str; 4] = ["netem", "NFQUEUE", "tbf", "iptables"];
+
+/// The lines below a fault's description.
+pub(super) fn lines(info: &FaultInfo) -> Vec<String> {
+    let machine = of_machine(info).unwrap_or_else(|| "nothing extra".into());
+    let abilities: Vec<String> = info.needs.iter().map(ToString::to_string).collect();
+    let store = match abilities.is_empty() {
+        true => "nothing".into(),
+        false => format!("a way to {}", listed(&abilities, "and")),
+    };
+    let options = [
+        (info.is_by_domain(), "failure domains (`--topology`)"),
+        (info.is_of_balancer(), "a load balancer (`--lb`)"),
+        (info.needs_spares(), "spare nodes (`--spares`)"),
+    ];
+    let options = options.into_iter().filter(|(is_needed, _)| *is_needed);
+    [format!("needs from the machine: {machine}"), format!("needs from the store: {store}")]
+        .into_iter()
+        .chain(options.map(|(_, option)| format!("needs from the run: {option}")))
+        .collect()
+}
+
+/// What the machine must have beyond the sandbox that every run needs.
+fn of_machine(info: &FaultInfo) -> Option<String> {
+    match info.mechanism {
+        Mechanism::Cuts => Some(to_cut_links()),
+        Mechanism::Links => Some(to_degrade_links(info)),
+        Mechanism::Clocks => {
+            Some(format!("an {} CPU and {}", clock::ARCHITECTURE, Feature::Ptrace.name()))
+        }
+        Mechanism::Disks => Some("FUSE (/dev/fuse)".into()),
+        Mechanism::Balancer => Some("iptables with NAT".into()),
+        _ => info.controller().map(|it| format!("a cgroup with the {} controller", it.name())),
+    }
+}
+
+fn to_cut_links() -> String {
+    let features = Feature::ALL.iter().filter(|feature| feature.need() == Need::OneForPartitions);
+    listed(&features.map(|feature| feature.name().to_owned()).collect::<Vec<_>>(), "or")
+}
+
+/// The `switch` network can do everything; the `kernel` network needs one of the smallest sets of
+/// features with which it refuses no variant of the fault.
+fn to_degrade_links(info: &FaultInfo) -> String {
+    let mut ways = vec!["TUN (/dev/net/tun)".to_owned()];
+    // With failure domains, the `kernel` network only cuts links: see `plan::only_cuts`.
+    if info.is_by_domain() {
+        return listed(&ways, "or");
+    }
+    let qualities = qualities(info);
+    let is_enough = |set: &u8| {
+        let abilities = abilities(*set);
+        qualities.iter().all(|quality| abilities.refuses(quality).is_none())
+    };
+    let enough: Vec<u8> = (0..1 << KERNEL_FEATURES.len()).filter(is_enough).collect();
+    if enough.contains(&0) {
+        return to_cut_links();
+    }
+    let is_smallest =
+        |set: &&u8| !enough.iter().any(|other| other != *set && other & **set == *other);
+    for set in enough.iter().filter(is_smallest) {
+        let names = KERNEL_FEATURES.iter().enumerate().filter(|(bit, _)| set >> bit & 1 == 1);
+        ways.push(names.map(|(_, name)| *name).collect::<Vec<_>>().join(" with "));
+    }
+    listed(&ways, "or")
+}
+
+/// What faults of this kind ask of links.
+fn qualities(info: &FaultInfo) -> Vec<Quality> {
+    let nodes = ["n1", "n2", "n3"].map(String::from);
+    let mut rng = generator(0, "list");
+    let mut dice = Dice::new(&nodes, &[], &mut rng);
+    (0..SAMPLES).filter_map(|_| (info.draw)(&mut dice).quality()).collect()
+}
+
+/// The `kernel` network of a machine that has a set of [`KERNEL_FEATURES`], one bit for each.
+fn abilities(set: u8) -> Abilities {
+    let [no_netem, no_queue, no_buckets, no_filters] =
+        [0, 1, 2, 3].map(|bit| (set >> bit & 1 == 0).then(String::new));
+    let shaping = if no_netem.is_none() { Shaping::Netem } else { Shaping::Emulated };
+    Abilities { shaping, no_netem, no_buckets, no_filters, no_queue }
+}
+
+/// `a, b or c`.
+fn listed(items: &[String], conjunction: &str) -> String {
+    match items {
+        [first @ .., last] if !first.is_empty() => {
+            format!("{} {conjunction} {last}", first.join(", "))
+        }
+        _ => items.concat(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_nemeses::FAULTS;
+
+    use super::*;
+    use crate::parse::fault::fault_info;
+
+    #[test]
+    fn a_fault_names_what_it_needs_from_the_machine() {
+        let cuts = "iptables-legacy, iptables-nft, nftables or policy-rules";
+        for (kind, needed) in [
+            ("slow-disk", "FUSE (/dev/fuse)"),
+            ("clock", "an x86-64 CPU and ptrace"),
+            ("delay", "TUN (/dev/net/tun), netem or NFQUEUE"),
+            ("loss", "TUN (/dev/net/tun), netem or NFQUEUE with iptables"),
+            ("duplicate", "TUN (/dev/net/tun) or NFQUEUE"),
+            ("rate", "TUN (/dev/net/tun) or tbf"),
+            ("reset", "TUN (/dev/net/tun) or iptables"),
+            ("region-slow", "TUN (/dev/net/tun)"),
+            ("partition", cuts),
+            ("client-cut", cuts),
+            ("memory", "a cgroup with the memory controller"),
+            ("lb-flush", "iptables with NAT"),
+            ("kill", "nothing extra"),
+        ] {
+            let lines = lines(fault_info(kind).unwrap());
+            assert_eq!(lines[0], format!("needs from the machine: {needed}"), "{kind}");
+        }
+    }
+
+    #[test]
+    fn a_fault_names_what_it_needs_from_the_store_and_the_run() {
+        let others = |kind| lines(fault_info(kind).unwrap()).split_off(1);
+        assert_eq!(others("delay"), ["needs from the store: nothing"]);
+        assert_eq!(others("kill"), ["needs from the store: a way to kill nodes and restart nodes"]);
+        assert_eq!(
+            others("grow"),
+            [
+                "needs from the store: a way to add new nodes",
+                "needs from the run: spare nodes (`--spares`)"
+            ]
+        );
+    }
+
+    /// A kind without a quality would be listed as if it only cut links.
+    #[test]
+    fn every_generated_link_fault_has_a_quality() {
+        let of_links = FAULTS.iter().filter(|info| info.mechanism == Mechanism::Links);
+        for info in of_links.filter(|info| !info.is_by_domain()) {
+            assert_eq!(qualities(info).len(), SAMPLES, "{}", info.name);
+        }
+    }
+
+    #[test]
+    fn only_names_and_headings_start_at_the_margin() {
+        let text = super::super::faults();
+        let (kinds, _) = text.split_once("\nprofiles (").unwrap();
+        let at_margin = kinds.lines().filter(|line| !line.is_empty() && !line.starts_with(' '));
+        let names: Vec<&str> = at_margin.filter_map(|line| line.split(' ').next()).collect();
+        assert_eq!(names, FAULTS.iter().map(|info| info.name).collect::<Vec<_>>());
+    }
+}
