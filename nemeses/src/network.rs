@@ -23,15 +23,15 @@ use crate::ordered::Gather;
 use crate::switch::{Cause, Switch};
 use crate::{Error, Result, Target};
 
-/// Which network a run has.
+/// The network implementation that a run uses.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum NetworkKind {
-    /// The kernel's own: veth pairs and a router.
+    /// The kernel's network stack: veth pairs and a router.
     Kernel,
-    /// Ours, in user space.
+    /// Squall's user-space switch.
     Switch,
 }
 

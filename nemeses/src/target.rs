@@ -46,23 +46,23 @@ pub struct Router {
     pub namespace: PathBuf,
 }
 
-/// How one or several nodes are chosen. A way without settings can be written as a word alone; an
-/// order that is left out is drawn from the plan's seed.
+/// How the target nodes are chosen. A choice without settings can be written as a plain string; an
+/// omitted `order` is generated from the plan's seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, remote = "Self")]
 #[schemars(transform = also_words)]
 pub enum TargetChoice {
-    /// This one.
+    /// The node with this name.
     Node(String),
-    /// The first in a random order that is not down (and not paused, for a pause).
+    /// The first node in a random order that is not down (and, for a pause, not already paused).
     Any {
         /// All nodes.
         #[serde(default)]
         order: Vec<String>,
     },
-    /// The node that says that it is the leader.
+    /// The node that reports itself as the leader.
     Leader,
-    /// The first in a random order that is up and does not say that it is the leader.
+    /// The first node in a random order that is up and does not report itself as the leader.
     Follower {
         /// All nodes.
         #[serde(default)]
@@ -70,23 +70,23 @@ pub enum TargetChoice {
     },
     /// A candidate: a node between its election timeout and the end of the election.
     Candidate,
-    /// The first in a drawn order of those whose log is the newest: the highest term of a last
-    /// entry and, of those, the highest index (Ongaro 2014, section 3.6.1). A node that does not
-    /// answer is none of them.
+    /// The first node in a random order among those with the most recent log: the highest last
+    /// term, then the highest last index (Ongaro 2014, section 3.6.1). Nodes that do not respond
+    /// are excluded.
     Newest {
         /// All nodes.
         #[serde(default)]
         order: Vec<String>,
     },
-    /// The node of the event that triggered the fault.
+    /// The node on which the event that triggered the fault occurred.
     Source,
     /// The coordinator of a key in use.
     Coordinator {
-        /// Drawn number; the harness takes the key at this place, modulo their number, of those in
-        /// use.
+        /// A random number that selects the key: its index among the keys in use, modulo their
+        /// count.
         #[serde(default)]
         key_pick: u32,
-        /// Where every node may coordinate, the first in this order that is up does.
+        /// If any node can coordinate, the first node in this order that is up is chosen.
         #[serde(default)]
         order: Vec<String>,
     },
@@ -96,16 +96,17 @@ pub enum TargetChoice {
     Majority(Several),
 }
 
-/// Which nodes, where several are hit at once: the first of an order that can be, newcomers behind
-/// it.
+/// Selects several target nodes at once: the first eligible nodes in `order`, followed by nodes
+/// that joined later.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(inline)]
 pub struct Several {
-    /// All nodes, in the order in which they are taken.
+    /// All nodes, in the order in which they are selected.
     #[serde(default)]
     pub order: Vec<String>,
-    /// Whether the leader is one of them, or none of them; left out, as the order has it.
+    /// Whether the leader must be included (true) or excluded (false); if omitted, `order` alone
+    /// decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<bool>,
 }
@@ -132,7 +133,7 @@ impl Tagged for TargetChoice {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Roles {
-    /// The node that says that it is the leader.
+    /// The node that reports itself as the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
     /// A candidate: a node between its election timeout and the end of the election.
@@ -141,7 +142,7 @@ pub struct Roles {
     /// Where the log of each node ends that says so: the term and the index of its last entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub logs: BTreeMap<String, (u64, u64)>,
-    /// The node of the event that triggered the fault.
+    /// The node on which the event that triggered the fault occurred.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
     /// Who serves the key that was picked.
@@ -153,31 +154,31 @@ pub struct Roles {
     pub struck: Option<Struck>,
 }
 
-/// Whom a fault struck.
+/// The targets that a fault actually had.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Struck {
     /// The nodes that were chosen.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
-    /// The spare nodes that were taken.
+    /// The spare nodes that were used.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub spares: Vec<String>,
-    /// The key whose servers were hit.
+    /// The key whose coordinator or replicas were targeted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<KeyRoles>,
 }
 
-/// Who serves a key.
+/// The nodes that serve a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KeyRoles {
     /// The key.
     pub key: String,
-    /// The node that coordinates it; `None` where any node does.
+    /// The key's coordinator; absent if any node can coordinate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coordinator: Option<String>,
-    /// The nodes that hold it.
+    /// The nodes that store the key.
     pub replicas: Vec<String>,
 }
 

@@ -14,41 +14,41 @@ const CLIENTS_PER_KEY_MAX: u32 = 10;
 /// More clients than this do not fit on one machine, and all numbers below stay far inside 64 bits.
 const CLIENTS_MAX: u32 = 1_000;
 
-/// How objects are worked on, as it stands in a plan.
+/// The workload settings of a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Options {
     /// Number of clients.
     #[serde(default = "usual::clients")]
     pub clients: u32,
-    /// Clients that share a key, 3 to 10; for transactions also more. Where it does not divide
-    /// `clients`, groups are made larger rather than smaller.
+    /// Number of clients that share a key: 3 to 10, or more for transactions. If it does not divide
+    /// `clients` evenly, some groups are larger.
     #[serde(default = "usual::clients_per_key")]
     pub clients_per_key: u32,
     /// Keys that one group of clients works on at a time.
     #[serde(default = "usual::keys_at_once")]
     pub keys_at_once: u32,
-    /// Operations on a key, about, before another takes its place.
+    /// Approximate number of operations on a key before a fresh key replaces it.
     #[serde(default = "usual::ops_per_key")]
     pub ops_per_key: u32,
-    /// Operations per second of all clients together; 0 = each client begins the next operation
-    /// when the last one ended.
+    /// Total operations per second across all clients; with 0, each client starts its next
+    /// operation as soon as the previous one ends.
     #[serde(default = "usual::rate")]
     pub rate: u32,
-    /// Reads among 100 operations; the others change the object.
+    /// Percentage of operations that are reads; the rest are updates.
     #[serde(default = "usual::reads_percent")]
     pub reads_percent: u32,
-    /// Compare-and-sets among 100 changes of a register; the others are writes.
+    /// Percentage of register updates that are compare-and-sets; the rest are writes.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub cas_percent: u32,
-    /// Deletes among 100 changes of a register: writes of nothing. Nothing is no unique value, so
-    /// the judge needs its slower check.
+    /// Percentage of register updates that are deletes. Deletes do not write unique values, so the
+    /// checker has to use a slower algorithm.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub deletes_percent: u32,
-    /// What a client does about an operation that did not succeed.
+    /// How a client retries an operation that did not succeed.
     #[serde(default, skip_serializing_if = "Retry::is_none")]
     pub retry: Retry,
-    /// Decides every operation and its time; the plan's seed where a plan leaves it out.
+    /// Seed that determines every operation and its timing; the plan's seed by default.
     #[serde(default)]
     pub seed: u64,
 }

@@ -16,16 +16,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::{ErrorNote, MISMATCH, Outcome};
 
-/// What a client does about an operation that did not succeed.
+/// How a client retries an operation that did not succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Retry {
-    /// Nothing: at most once.
+    /// Never retry: at most once.
     #[default]
     None,
-    /// It asks again under a new idempotency key: at least once.
+    /// Retry with a new idempotency key: at least once.
     Blind,
-    /// It asks again under the same idempotency key: exactly once, if the store has sessions.
+    /// Retry with the same idempotency key: exactly once, if the store supports sessions.
     Idempotent,
 }
 

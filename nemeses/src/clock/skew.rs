@@ -31,13 +31,13 @@ pub struct Skew {
     pub frozen: bool,
 }
 
-/// A clock that jumps to and fro: right for a period, off for the next.
+/// A clock that alternates between the correct time and an offset, one period each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Strobe {
-    /// By how much it is off in every second period, in ms.
+    /// Offset from the correct time during every second period, in ms.
     pub offset_ms: i64,
-    /// How long a period is, in ms; at least 1.
+    /// Length of a period, in ms; at least 1.
     pub period_ms: u32,
 }
 

@@ -3,23 +3,24 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What an fsync makes durable, and in which order anything may become so by itself.
+/// The crash-consistency model of a disk: what an fsync makes durable, and in which order unsynced
+/// changes may reach the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Rules {
-    /// Only what POSIX promises: `fsync` of a file makes its bytes, length and mode durable
-    /// (`fdatasync` all but the mode), and a name is durable only after `fsync` of its directory.
-    /// Whatever is not durable may survive or not, each sector and each name for itself; a rename
-    /// is one step. Sectors that follow a truncation survive only with it. (fsync(2); Pillai et
-    /// al., OSDI 2014, section 2.)
+    /// Only the guarantees of POSIX: `fsync` of a file makes its contents, length and mode durable
+    /// (`fdatasync` omits the mode), and a directory entry is durable only after `fsync` of its
+    /// directory. Each unsynced sector and directory entry may survive a crash or not,
+    /// independently; a rename is atomic. Sectors written after a truncation survive only if the
+    /// truncation does. (fsync(2); Pillai et al., OSDI 2014, section 2.)
     #[default]
     PosixStrict,
-    /// What ext4 does with `data=ordered,auto_da_alloc`: changes of names, lengths and modes are
-    /// one journal that commits in order. `fsync` of what has changed since the last commit commits
-    /// the whole of it, and `fsync` of anything else nothing. The bytes of a file that is renamed
-    /// over another one, or is written and closed after it was truncated to nothing, are on the
-    /// disk before that commit. Blocks that lengthen a file appear whole.
-    /// (Documentation/filesystems/ext4, `auto_da_alloc`.)
+    /// The behaviour of ext4 with `data=ordered,auto_da_alloc`: changes to directory entries,
+    /// lengths and modes go into one journal that commits in order. `fsync` of a file that has
+    /// changed since the last commit commits the whole journal; `fsync` of any other file commits
+    /// nothing. If a file is renamed over another one, or is written and closed after being
+    /// truncated to zero, its contents reach the disk before that commit. Blocks that extend a file
+    /// appear atomically. (Documentation/filesystems/ext4, `auto_da_alloc`.)
     Ext4Ordered,
 }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::rules::Cut;
 use crate::world::Compose;
 
-/// What a disk is asked to do, as far as faults tell it apart.
+/// A class of disk operations that a fault can affect.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -81,11 +81,12 @@ pub struct Trouble {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Rot {
-    /// Decides which.
+    /// Seed that selects the bits to flip.
     pub seed: u64,
-    /// How many.
+    /// Number of bits to flip.
     pub flips: u32,
-    /// Of which file alone, by its path below the node's data folder; none: of any.
+    /// Path of the only file to corrupt, relative to the node's data directory; any file by
+    /// default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
 }
@@ -96,7 +97,7 @@ pub struct Rot {
 )]
 #[serde(deny_unknown_fields)]
 pub struct Misdirects {
-    /// Decides where they land.
+    /// Seed that selects the offsets to which writes are misdirected.
     pub seed: u64,
     /// The first write, and after it every so manyth.
     pub every: NonZeroU32,

@@ -30,12 +30,12 @@ pub(super) const LB_PORTS: FaultInfo = FaultInfo {
     draw: |_| Fault::LbPorts(LbPorts {}),
 };
 
-/// Flushes the balancer's flow table, once.
+/// Flushes the load balancer's conntrack table once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LbFlush {}
 
-/// Uses the balancer's ports up.
+/// Exhausts the load balancer's ports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LbPorts {}

@@ -20,11 +20,11 @@ pub(super) const CERTIFICATES: FaultInfo = FaultInfo {
     draw: |dice| Fault::Certificates(Certificates { target: dice.target() }),
 };
 
-/// Lets a node's TLS certificate expire.
+/// Restarts a node with an expired TLS certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Certificates {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
 }
 

@@ -31,13 +31,13 @@ const STROBES_MS: [i64; 3] = [200, 5_000, 60_000];
 /// Longer than a request, about as long as one, shorter, in ms.
 const PERIODS_MS: [u32; 3] = [200, 50, 5];
 
-/// Moves a node's wall clock.
+/// Changes a node's wall clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Clock {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
-    /// How.
+    /// How the clock is changed.
     pub shape: ClockShape,
 }
 
@@ -45,19 +45,19 @@ pub struct Clock {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum ClockShape {
-    /// It is off by so much, at once.
+    /// The clock jumps by a fixed offset.
     Jump {
-        /// Ahead, or behind, in ms.
+        /// The offset in ms: positive is ahead, negative is behind.
         offset_ms: i64,
     },
-    /// It gains, or loses.
+    /// The clock runs fast or slow.
     Drift {
-        /// Microseconds in each true second.
+        /// Microseconds gained per real second; negative if the clock runs slow.
         ppm: i64,
     },
-    /// It jumps to and fro.
+    /// The clock jumps back and forth.
     Strobe(Strobe),
-    /// It stands still.
+    /// The clock stops.
     Freeze,
 }
 

@@ -13,13 +13,13 @@ use super::{Fault, FaultInfo, Mechanism, Resolved};
 use crate::target::{Skipped, TargetChoice, unless_down_or_paused};
 use crate::world::State;
 
-/// Runs a command of the user's own, and another one that ends what it began.
+/// Runs a user-defined command to inject a fault, and a second command to heal it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Command {
     /// The fault's name in the cluster file.
     pub name: String,
-    /// Whom it hits; left out for one that names no node, and hits the cluster as a whole.
+    /// The target nodes; omitted for a fault that affects the cluster as a whole.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<TargetChoice>,
 }

@@ -81,29 +81,29 @@ pub(super) const LYING_FSYNC: FaultInfo = FaultInfo {
     draw: |dice| Fault::LyingFsync(LyingFsync { order: dice.order() }),
 };
 
-/// Lets fsyncs fail once for what was written before them.
+/// Makes fsyncs fail once, losing the data written before them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Fsync {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
 }
 
-/// Lets operations fail with `EIO`.
+/// Makes disk operations fail with `EIO`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Eio {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
-    /// Which; at least one.
+    /// The operations that fail; at least one.
     pub operations: BTreeSet<Operation>,
 }
 
-/// Leaves no room.
+/// Makes writes fail with `ENOSPC`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Enospc {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
 }
 
@@ -111,17 +111,17 @@ pub struct Enospc {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SlowDisk {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
-    /// What every operation takes longer, in milliseconds; at least 1.
+    /// Latency added to every operation, in milliseconds; at least 1.
     pub delay_ms: u64,
 }
 
-/// Lets fsyncs succeed without doing anything.
+/// Makes fsyncs report success without persisting anything.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LyingFsync {
-    /// Whose: what a majority has is not lost with one disk, so usually all.
+    /// The target nodes; usually all, because data on a majority survives the loss of one disk.
     #[serde(default)]
     pub order: Vec<String>,
 }

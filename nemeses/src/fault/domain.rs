@@ -57,7 +57,7 @@ pub(super) const REGION_SLOW: FaultInfo = FaultInfo {
     },
 };
 
-/// Loses the leaves of a domain.
+/// Isolates a failure domain by failing its leaf switches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RackDown {
@@ -65,11 +65,11 @@ pub struct RackDown {
     pub domain: String,
 }
 
-/// Loses a spine.
+/// Fails a spine switch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SpineCut {
-    /// Which, from 1.
+    /// Number of the spine, starting at 1.
     pub spine: u32,
 }
 
@@ -79,7 +79,7 @@ pub struct SpineCut {
 pub struct RegionSlow {
     /// A rack, a zone or a region.
     pub domain: String,
-    /// How slow: a delay, and a jitter.
+    /// The delay and jitter to add.
     pub quality: Quality,
 }
 

@@ -55,23 +55,23 @@ impl FaultInfo {
     }
 }
 
-/// Limits a node's processor time.
+/// Limits a node's CPU time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Cpu {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
-    /// To how much, in percent of one processor; 1 to 100.
+    /// The limit, in percent of one CPU; 1 to 100.
     pub percent: u32,
 }
 
-/// Takes a node's memory away until the kernel kills it.
+/// Lowers a node's memory limit until the kernel kills the node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Memory {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
-    /// What it may use beyond what it uses, in KiB.
+    /// Memory that the node may allocate beyond its current usage, in KiB.
     pub spare_kib: u32,
 }
 
@@ -79,9 +79,9 @@ pub struct Memory {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Fd {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
-    /// How many each of its processes may still open.
+    /// Number of additional descriptors that each of the node's processes may open.
     pub spare: u32,
 }
 

@@ -34,13 +34,13 @@ const QUEUE_US_MIN: u64 = 200_000;
 /// No ordinary packet is larger than 1500 bytes.
 const MTU_MAX: u64 = 1_499;
 
-/// Makes some links bad in the way of one kind.
+/// Degrades a set of network links.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(rename = "LinkFault", bound = "", deny_unknown_fields)]
 pub struct LinkFault<K> {
-    /// Which links.
+    /// The links to degrade.
     pub on: On,
-    /// What they are to be like.
+    /// How the links are degraded.
     pub quality: Quality,
     #[schemars(skip)]
     kind: PhantomData<K>,
@@ -69,21 +69,21 @@ impl<'de, K> Deserialize<'de> for LinkFault<K> {
     }
 }
 
-/// Which directed links a fault makes bad.
+/// The directed links that a fault degrades.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum On {
-    /// All between nodes.
+    /// All links between nodes.
     Everywhere,
-    /// These; `clients` may be an end.
+    /// The listed links; `clients` is a valid endpoint.
     Links(Vec<Pair>),
-    /// Those between a node and the others, both ways.
+    /// The links between a node and all other nodes, in both directions.
     Around(TargetChoice),
-    /// What a node sends to the others.
+    /// The links from a node to all other nodes.
     From(TargetChoice),
-    /// What a node gets from the others.
+    /// The links to a node from all other nodes.
     To(TargetChoice),
-    /// Those between the clients and a node, both ways.
+    /// The links between the clients and a node, in both directions.
     Clients(TargetChoice),
 }
 

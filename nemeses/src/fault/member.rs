@@ -55,35 +55,35 @@ pub(super) const SECEDE: FaultInfo = FaultInfo {
     draw: |_| Fault::Secede(Secede {}),
 };
 
-/// Cuts the leader off and asks it, and nobody else, to remove the other members.
+/// Isolates the leader and asks only that node to remove the other members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Secede {}
 
-/// Hands the leadership over.
+/// Transfers leadership to another node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Transfer {
-    /// To whom.
+    /// The node that should become leader.
     pub target: TargetChoice,
 }
 
-/// Takes a node out of the members.
+/// Removes a member from the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Membership {
-    /// Whom.
+    /// The member to remove.
     pub target: TargetChoice,
 }
 
-/// Takes several nodes out of the members at once.
+/// Removes several members from the cluster at once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Shrink {
-    /// All nodes: those that stay come first.
+    /// All nodes, starting with those that remain members.
     #[serde(default)]
     pub order: Vec<String>,
-    /// How many stay; at least 1, and fewer than there are.
+    /// Number of members that remain; at least 1, and fewer than the cluster has.
     pub to: u32,
 }
 

@@ -174,7 +174,7 @@ pub const FAULTS: &[FaultInfo] = &[
     member::SECEDE,
 ];
 
-/// One fault, as a plan has it.
+/// One fault in a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[non_exhaustive]
@@ -183,21 +183,21 @@ pub enum Fault {
     Partition(Partition),
     /// Kill a node's processes.
     Kill(Kill),
-    /// Stop a node's processes.
+    /// Pause a node's processes.
     Pause(Pause),
-    /// Move a node's wall clock.
+    /// Change a node's wall clock.
     Clock(Clock),
     /// Transfer the leadership.
     Transfer(Transfer),
-    /// Remove a node from the members.
+    /// Remove a member from the cluster.
     Membership(Membership),
-    /// Kill a node's processes again and again.
+    /// Kill a node's processes repeatedly.
     RestartStorm(RestartStorm),
-    /// Stop a node's processes again and again.
+    /// Pause a node's processes repeatedly.
     Stutter(Stutter),
-    /// Limit a node's processor time.
+    /// Limit a node's CPU time.
     Cpu(Cpu),
-    /// Take a node's memory.
+    /// Limit a node's memory until the kernel kills the node.
     Memory(Memory),
     /// Limit a node's file descriptors.
     Fd(Fd),
@@ -205,28 +205,28 @@ pub enum Fault {
     Power(Power),
     /// Cut the power of nodes during writes.
     Torn(Torn),
-    /// Let a node's fsyncs fail.
+    /// Make a node's fsyncs fail.
     Fsync(Fsync),
-    /// Let operations of a node's disk fail.
+    /// Make operations on a node's disk fail with `EIO`.
     Eio(Eio),
-    /// Let writes to a node's disk fail with `ENOSPC`.
+    /// Make writes to a node's disk fail with `ENOSPC`.
     Enospc(Enospc),
     /// Slow a node's disk down.
     SlowDisk(SlowDisk),
-    /// Let a node's fsyncs succeed without doing anything.
+    /// Make a node's fsyncs report success without persisting anything.
     LyingFsync(LyingFsync),
     /// Delay packets.
     Delay(LinkFault<Delay>),
-    /// Lose packets.
+    /// Drop packets.
     Loss(LinkFault<Loss>),
     /// Duplicate packets.
     Duplicate(LinkFault<Duplicate>),
     /// Reorder packets.
     #[serde(rename = "reorder")]
     Reordering(LinkFault<Reordering>),
-    /// Damage packets on the wire.
+    /// Corrupt packets on the wire.
     Corrupt(LinkFault<Corrupt>),
-    /// Damage payloads so that no checksum sees it.
+    /// Corrupt payloads while keeping their checksums valid.
     CorruptPastChecksum(LinkFault<CorruptPastChecksum>),
     /// Limit the bandwidth of links.
     #[serde(rename = "rate")]
@@ -238,7 +238,7 @@ pub enum Fault {
     BlackHole(LinkFault<BlackHole>),
     /// Hold the packets to a node and deliver them in bursts.
     SlowReceiver(LinkFault<SlowReceiver>),
-    /// Cut links and heal them again and again.
+    /// Repeatedly cut and restore links.
     Flapping(LinkFault<Flapping>),
     /// Cut links one by one and heal them in another order.
     Swizzle(Swizzle),
@@ -252,27 +252,27 @@ pub enum Fault {
     DiskRate(DiskRate),
     /// Flip bits of a node's data on disk.
     BitRot(BitRot),
-    /// Send writes of a node to wrong places on its disk.
+    /// Send a node's writes to the wrong offsets on its disk.
     MisdirectedWrite(MisdirectedWrite),
-    /// Remove several nodes from the members at once.
+    /// Remove several members from the cluster at once.
     Shrink(Shrink),
     /// Cut off a failure domain.
     RackDown(RackDown),
-    /// Lose a spine.
+    /// Fail a spine switch.
     SpineCut(SpineCut),
     /// Slow down the links between a failure domain and all others.
     RegionSlow(RegionSlow),
-    /// Flush the balancer's flow table.
+    /// Flush the load balancer's conntrack table.
     LbFlush(LbFlush),
-    /// Use up the balancer's ports.
+    /// Exhaust the load balancer's ports.
     LbPorts(LbPorts),
     /// Add spare nodes to the cluster.
     Grow(Grow),
-    /// Replace a member by a spare node.
+    /// Replace a member with a spare node.
     Replace(Replace),
-    /// Let a node's TLS certificate expire.
+    /// Restart a node with an expired TLS certificate.
     Certificates(Certificates),
-    /// Run a command of the user's own.
+    /// Run a user-defined command.
     Command(Command),
     /// Cut the leader off and ask it to remove the others.
     Secede(Secede),

@@ -29,7 +29,7 @@ pub(super) const PARTITION: FaultInfo = FaultInfo {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Partition {
-    /// Which.
+    /// The shape of the partition.
     pub shape: Shape,
 }
 
@@ -37,32 +37,32 @@ pub struct Partition {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Shape {
-    /// The first half of the nodes and the rest.
+    /// Separates the first half of the nodes from the rest.
     Halves {
         /// All nodes.
         #[serde(default)]
         order: Vec<String>,
     },
-    /// Every node sees a majority, no two the same.
+    /// Every node can reach a majority, but no two nodes reach the same majority.
     MajoritiesRing {
         /// All nodes.
         #[serde(default)]
         order: Vec<String>,
     },
-    /// Two halves joined by the first node alone.
+    /// Two halves that are connected only through the first node.
     Bridge {
         /// All nodes.
         #[serde(default)]
         order: Vec<String>,
     },
-    /// Some nodes are not heard by the others, but hear them.
+    /// Some nodes can receive packets from the others but cannot send to them.
     OneWay {
-        /// The nodes that are not heard.
+        /// The nodes whose outgoing packets are dropped.
         muted: Vec<String>,
     },
-    /// One node alone; several, each of them alone.
+    /// Isolates one node; with several target nodes, each is isolated separately.
     IsolateOne {
-        /// Which.
+        /// The nodes to isolate.
         target: TargetChoice,
     },
     /// The coordinator of a key in use, cut from a majority of the key's replicas.
@@ -70,7 +70,8 @@ pub enum Shape {
         /// As in [`TargetChoice::Coordinator`].
         #[serde(default)]
         key_pick: u32,
-        /// Who coordinates where every node may, and which replicas are lost first.
+        /// The order in which the coordinator is chosen (if any node can coordinate) and in which
+        /// replicas are cut off.
         #[serde(default)]
         order: Vec<String>,
     },

@@ -65,39 +65,39 @@ pub(super) const STUTTER: FaultInfo = FaultInfo {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Kill {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
 }
 
-/// Stops a node's processes.
+/// Pauses a node's processes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Pause {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
 }
 
-/// Kills a node's processes again and again.
+/// Kills a node's processes repeatedly.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestartStorm {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
-    /// How long it runs between a start and the next kill, in milliseconds; at least 1.
+    /// Time between a restart and the next kill, in milliseconds; at least 1.
     pub up_ms: u64,
-    /// How long it stays down, in milliseconds; at least 1.
+    /// Time that the node stays down after each kill, in milliseconds; at least 1.
     pub down_ms: u64,
 }
 
-/// Stops a node's processes again and again.
+/// Pauses a node's processes repeatedly.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Stutter {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
-    /// How long it is stopped at a time, in milliseconds; at least 1.
+    /// Length of each pause, in milliseconds; at least 1.
     pub stop_ms: u64,
-    /// How long it runs in between, in milliseconds; at least 1.
+    /// Time between two pauses, in milliseconds; at least 1.
     pub run_ms: u64,
 }
 

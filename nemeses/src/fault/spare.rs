@@ -39,19 +39,20 @@ pub(super) const REPLACE: FaultInfo = FaultInfo {
     draw: |dice| Fault::Replace(Replace { target: dice.target() }),
 };
 
-/// Lets spare nodes join.
+/// Adds spare nodes to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Grow {
-    /// How many; at least 1. Where fewer are free, those.
+    /// Number of nodes to add; at least 1. If fewer spare nodes are available, all of them are
+    /// added.
     pub by: u32,
 }
 
-/// Puts a spare node in a member's place.
+/// Replaces a member with a spare node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Replace {
-    /// Whose.
+    /// The member to replace.
     pub target: TargetChoice,
 }
 

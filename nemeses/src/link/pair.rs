@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The end of a link at which all clients are.
 pub const CLIENTS: &str = "clients";
 
-/// A directed link between two ends; an end is a node's name or [`CLIENTS`].
+/// A directed link between two endpoints, each a node's name or [`CLIENTS`].
 #[derive(
     Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]

@@ -13,115 +13,115 @@ use serde::{Deserialize, Serialize};
 /// A share of everything, in parts per million.
 pub const CERTAIN_PPM: u32 = 1_000_000;
 
-/// What is wrong with one directed link; by default nothing.
+/// The faults of one directed link; none by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Quality {
-    /// Nothing passes. Silent: no reset, no ICMP.
+    /// Drop all packets silently, without a TCP reset or an ICMP error.
     #[serde(skip_serializing_if = "is_default")]
     pub cut: bool,
-    /// TCP and UDP packets from or to these ports do not pass. Of a datagram in fragments only the
-    /// first one has ports; without it the others are worth nothing.
+    /// Drop TCP and UDP packets from or to these ports. Of a fragmented datagram only the first
+    /// fragment is dropped, which makes the others useless.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub cut_ports: BTreeSet<u16>,
-    /// Nothing passes while this gate is closed.
+    /// Drop all packets while this gate is closed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub flap: Option<Gate>,
-    /// How many resets were asked for. Each time the number rises, every TCP connection then known
-    /// between the two ends is reset: both sides get an RST. New connections are let through.
+    /// Number of resets requested so far. Each time the number increases, both sides of every TCP
+    /// connection between the two endpoints receive an RST. New connections still work.
     #[serde(skip_serializing_if = "is_default")]
     pub resets: u32,
-    /// Every TCP segment is answered by an RST to both ends instead of passing: old connections are
-    /// reset, new ones refused.
+    /// Replace every TCP segment with an RST to both endpoints, so that existing connections are
+    /// reset and new ones are refused.
     #[serde(skip_serializing_if = "is_default")]
     pub refuse: bool,
-    /// Largest IP packet that passes, in bytes. Larger ones vanish without an ICMP answer: a path
-    /// MTU black hole (RFC 2923, section 2.1).
+    /// Size of the largest IP packet that is delivered, in bytes. Larger packets are dropped
+    /// without an ICMP error: a path MTU black hole (RFC 2923, section 2.1).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u16>,
-    /// Packets lost, each independently.
+    /// Share of packets that are dropped independently, in parts per million.
     #[serde(skip_serializing_if = "is_default")]
     pub loss_ppm: u32,
-    /// Packets lost in bursts, beside those of `loss_ppm`.
+    /// Packet loss in bursts, in addition to `loss_ppm`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub burst: Option<Burst>,
-    /// A bottleneck.
+    /// A bandwidth limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<Rate>,
-    /// Time on the way, in microseconds.
+    /// One-way delay, in microseconds.
     #[serde(skip_serializing_if = "is_default")]
     pub delay_us: u64,
-    /// Standard deviation of the time on the way, in microseconds. The order of packets is kept:
-    /// jitter is a slow process of the link (see `jitter` in [`crate::switch`]), not a draw for
+    /// Standard deviation of the delay, in microseconds. Packet order is preserved, because the
+    /// link's delay varies slowly (see `jitter` in [`crate::switch`]) instead of being sampled for
     /// each packet.
     #[serde(skip_serializing_if = "is_default")]
     pub jitter_us: u64,
-    /// What arrives while this gate is closed is held, in order, and delivered when it opens: a
-    /// receiver that takes its packets in gulps.
+    /// Buffer packets while this gate is closed, and deliver them in order when it opens, as if the
+    /// receiver read them in bursts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stall: Option<Gate>,
-    /// Packets that others overtake.
+    /// Packet reordering.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reorder: Option<Reorder>,
-    /// Packets that arrive twice.
+    /// Share of packets that are delivered twice, in parts per million.
     #[serde(skip_serializing_if = "is_default")]
     pub duplicate_ppm: u32,
-    /// Packets of which a bit is turned after their checksums were made. The receiver's kernel
-    /// notices and drops them: what a bad wire does.
+    /// Share of packets in which a bit is flipped after the checksums are computed, in parts per
+    /// million. The receiver's kernel detects and drops them, as it would on a faulty cable.
     #[serde(skip_serializing_if = "is_default")]
     pub corrupt_ppm: u32,
-    /// Packets with a payload (of TCP, of UDP, of an ICMP echo) of which a bit of the payload is
-    /// turned before the checksums are made: nobody but the program can notice.
+    /// Share of packets (TCP, UDP or ICMP echo) in which a payload bit is flipped before the
+    /// checksums are computed, in parts per million. Only the application can detect this
+    /// corruption.
     #[serde(skip_serializing_if = "is_default")]
     pub corrupt_past_checksum_ppm: u32,
 }
 
-/// Loss in bursts: the link is good or bad, and may change with every packet (Gilbert 1960, Elliott
-/// 1963). The mean loss is `enter / (enter + leave) * loss`, the mean length of a bad stretch `1 /
-/// leave` packets.
+/// Packet loss in bursts: the link is in a good or a bad state, which may change with every packet
+/// (Gilbert 1960, Elliott 1963). The mean loss is `enter / (enter + leave) * loss`, and the bad
+/// state lasts `1 / leave` packets on average.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Burst {
-    /// From good to bad, at each packet.
+    /// Probability per packet of entering the bad state, in parts per million.
     pub enter_ppm: u32,
-    /// From bad to good, at each packet.
+    /// Probability per packet of leaving the bad state, in parts per million.
     pub leave_ppm: u32,
-    /// Packets lost while it is bad.
+    /// Share of packets dropped in the bad state, in parts per million.
     pub loss_ppm: u32,
 }
 
-/// Packets that others overtake: kept back while those behind them go on.
+/// Packet reordering: some packets are delayed so that later ones overtake them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Reorder {
-    /// How many.
+    /// Share of packets that are delayed, in parts per million.
     pub share_ppm: u32,
-    /// For how long they are kept back, in microseconds.
+    /// Delay of those packets, in microseconds.
     pub by_us: u64,
 }
 
-/// A bottleneck: a token bucket of one full packet (1500 bytes), and a queue before it that drops
-/// at its tail.
+/// A bandwidth limit: a token bucket that holds one full packet (1500 bytes), behind a tail-drop
+/// queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Rate {
-    /// Bits of IP packets that pass, in thousands a second.
+    /// Bandwidth for IP packets, in kbit/s.
     pub kbit_per_s: u64,
-    /// The longest a packet may have to wait in the queue, in microseconds. One that would have to
-    /// wait longer is dropped.
+    /// Maximum queueing delay, in microseconds. A packet that would wait longer is dropped.
     pub queue_us: u64,
 }
 
-/// A gate that opens and closes by the clock, from the moment when it was set up.
+/// A gate that closes and opens on a fixed schedule, starting when the fault is injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Gate {
-    /// How long it is open at first, in microseconds.
+    /// Time until the gate first closes, in microseconds.
     #[serde(default, skip_serializing_if = "is_default")]
     pub first_us: u64,
-    /// Then it is closed for so long.
+    /// Time that the gate stays closed, in microseconds.
     pub closed_us: u64,
-    /// Then open for so long, then closed again, and so on; 0: it stays open for good.
+    /// Time that the gate stays open before it closes again, in microseconds; 0 keeps it open.
     pub open_us: u64,
 }
 

@@ -57,24 +57,24 @@ pub struct Topology {
     pub racks: Vec<Rack>,
 }
 
-/// A rack: the nodes behind one leaf, which are lost together.
+/// A rack: the nodes behind one leaf switch, which fail together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Rack {
-    /// Its name. No two domains have the same.
+    /// The rack's name, unique among all failure domains.
     pub name: String,
-    /// The zone it stands in.
+    /// The zone that contains the rack.
     #[serde(default = "written::only_zone")]
     pub zone: String,
-    /// The region of that zone.
+    /// The region that contains the rack's zone.
     #[serde(default = "written::only_region")]
     pub region: String,
-    /// Its nodes.
+    /// The nodes in the rack.
     pub nodes: Vec<String>,
 }
 
-/// Time on the way from one domain to another, in microseconds; within a rack, and between clients
-/// and nodes, there is none.
+/// One-way latency between failure domains, in microseconds. No latency is added within a rack or
+/// between clients and nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Latency {

@@ -16,7 +16,7 @@ use super::Topology;
 use crate::link::CLIENTS;
 use crate::ordered::Gather;
 
-/// A network and how many bits of its addresses are the same: `10.77.0.0/16`.
+/// A network in CIDR notation, such as `10.77.0.0/16`.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]

@@ -18,21 +18,21 @@ pub(super) enum Written {
     Table(Table),
 }
 
-/// A topology rack by rack, or by its shape with other settings.
+/// A topology given as a list of racks, or as a shape with further settings.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "TopologyTable")]
 pub(super) struct Table {
-    /// `3x2` instead of `racks`.
+    /// A shape such as `3x2`, as an alternative to `racks`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     shape: Option<String>,
-    /// The network that subnets are carved from; 10.77.0.0/16 if missing.
+    /// The network from which subnets are allocated; 10.77.0.0/16 by default.
     #[serde(default)]
     cidr: Cidr,
-    /// How many spines join the leaves; 2 if missing.
+    /// Number of spine switches that connect the leaf switches; 2 by default.
     #[serde(default = "spines")]
     spines: u32,
-    /// How far apart domains are, in microseconds one way.
+    /// One-way latency between failure domains, in microseconds.
     #[serde(default, skip_serializing_if = "Latency::is_none")]
     latency_us: Latency,
     /// The racks, with all nodes.

@@ -51,30 +51,31 @@ pub(in crate::fault) const MISDIRECTED_WRITE: FaultInfo = FaultInfo {
 /// The most bits that one fault flips: each stands in the history.
 const FLIPS_MAX: u32 = 10_000;
 
-/// Flips bits of durable bytes, once.
+/// Flips bits in durable data, once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BitRot {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
-    /// How many bits; at least 1.
+    /// Number of bits to flip; at least 1.
     pub flips: u32,
-    /// Decides which.
+    /// Seed that selects the bits to flip.
     pub seed: u64,
-    /// Of which file alone, by its path below the node's data folder; none: of any.
+    /// Path of the only file to corrupt, relative to the node's data directory; any file by
+    /// default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
 }
 
-/// Lets writes land elsewhere.
+/// Sends writes to the wrong offsets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MisdirectedWrite {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
-    /// The next write, and after it every so manyth; at least 1.
+    /// Misdirect the next write, and then one write in every this many; at least 1.
     pub every: u32,
-    /// Decides where they land.
+    /// Seed that selects the offsets to which writes are misdirected.
     pub seed: u64,
 }
 

@@ -33,18 +33,18 @@ pub(in crate::fault) const TORN: FaultInfo = FaultInfo {
     draw: |dice| Fault::Torn(Torn { hits: Hits::draw(dice), seed: u64::from(dice.card(u32::MAX)) }),
 };
 
-/// Whose power is cut. All but `one` can be written as a word alone.
+/// The nodes that lose power. Every choice except `one` can be written as a plain string.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, remote = "Self")]
 #[schemars(transform = also_words)]
 pub enum Hits {
-    /// One node's.
+    /// One node.
     One(TargetChoice),
-    /// That of as many as leave a majority of the members.
+    /// The largest minority of the members.
     Minority(Several),
-    /// A majority's.
+    /// A majority of the members.
     Majority(Several),
-    /// Everyone's at once.
+    /// All nodes at once.
     All,
 }
 
@@ -66,21 +66,21 @@ impl Tagged for Hits {
     }
 }
 
-/// Cuts the power: nothing survives that is not durable.
+/// Cuts the power: all data that is not durable is lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Power {
-    /// Whose.
+    /// The nodes that lose power.
     pub hits: Hits,
 }
 
-/// Cuts the power in the midst of an fsync, if one comes.
+/// Cuts the power during an fsync, if the node performs one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Torn {
-    /// Whose.
+    /// The nodes that lose power.
     pub hits: Hits,
-    /// Decides what survives; nodes are told apart by their names.
+    /// Seed that, combined with each node's name, selects which unsynced data survives.
     pub seed: u64,
 }
 

@@ -53,29 +53,29 @@ pub(in crate::fault) const DISK_RATE: FaultInfo = FaultInfo {
 /// The fastest that is called a limit, in KiB/s: 16 GiB/s.
 const KIB_PER_S_MAX: u64 = 16 << 20;
 
-/// Leaves no room for any write.
+/// Fills a disk, so that writes fail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DiskFull {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
 }
 
-/// Lets a disk only be read.
+/// Makes a disk read-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReadOnly {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
 }
 
-/// Lets a disk move few bytes.
+/// Limits the throughput of a disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DiskRate {
-    /// Whose.
+    /// The target nodes.
     pub target: TargetChoice,
-    /// How many, read and written together, in KiB a second; at least 1.
+    /// Combined read and write throughput, in KiB per second; at least 1.
     pub kib_per_s: u64,
 }
 
