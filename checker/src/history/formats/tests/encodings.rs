@@ -119,3 +119,11 @@ fn a_binary_history_is_not_taken_for_a_text() {
         assert_eq!(read_bytes(&bytes).format, Format::Binary);
     }
 }
+
+#[test]
+fn too_many_layers_of_gzip_are_rejected_with_the_limit() {
+    let four = (0..4).fold(LINES.as_bytes().to_vec(), |bytes, _| gzip(&bytes));
+    assert_eq!(told(&read_bytes(&four)), told(&import(LINES)));
+    let error = read(&gzip(&four)[..], &ReadOptions::default()).map(drop).unwrap_err();
+    assert!(error.to_string().contains("more than 4 nested layers"), "{error}");
+}

@@ -63,6 +63,11 @@ pub(super) fn decoded<'a>(mut text: Text<'a>, findings: &Findings) -> io::Result
         };
         text = Text::peek(source)?;
     }
+    if text.head.starts_with(GZIP) {
+        return Err(io::Error::other(format!(
+            "the file has more than {STEPS_MAX} nested layers of gzip; decompress it first"
+        )));
+    }
     if text.head.starts_with(UTF8_MARK) {
         text.head.drain(..UTF8_MARK.len());
     }
