@@ -47,7 +47,7 @@ class Node:
         while True:
             head = self.file.read(5)
             if len(head) < 5:
-                raise EOFError("the connection ended")
+                raise EOFError("the connection was closed")
             kind, size = head[:1], struct.unpack("!i", head[1:])[0]
             body = self.file.read(size - 4)
             if kind == b"T":  # The columns of a read, of which one row follows or none.

@@ -54,15 +54,18 @@ const HEARTBEATS_MISSED: u64 = 10;
 /// What `squall list systems` says.
 pub(super) const INFO: SystemInfo = SystemInfo {
     name: "etcd",
-    about: "etcd 3.4 or newer, as the distribution ships it: Raft; each write and linearizable read needs a majority",
+    about: "etcd 3.4 or newer, as installed on this machine; uses Raft, so every write and every \
+         linearizable read needs a majority",
     expected: &[
         (
             "(default: linearizable reads)",
-            "valid; an invalid run names the known bugs of that release which can explain it",
+            "valid; if a run is invalid, the report lists known bugs of that etcd release that \
+             could explain the violation",
         ),
-        ("--serializable", "invalid: a member that lags or is cut off can answer a read"),
+        ("--serializable", "invalid: a lagging or partitioned member can serve a stale read"),
     ],
-    fault_model: "crash, pause, any network fault, power loss with a journaling file system, wrong wall clocks (registers use no leases), membership changes",
+    fault_model: "crashes, pauses, any network fault, power loss with a journaling file system, wall-clock \
+         skew (registers do not use leases), membership changes",
     available: || find().map(|_| ()).map_err(|error| format!("{error:#}")),
 };
 
@@ -70,10 +73,10 @@ pub(super) const INFO: SystemInfo = SystemInfo {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
-    /// Members of the cluster.
+    /// Number of nodes in the cluster.
     pub nodes: u32,
-    /// Whether reads are answered from a member's own state (`serializable`), without asking a
-    /// majority.
+    /// Whether to use serializable reads, which a member serves from its local state without
+    /// contacting a majority.
     pub serializable: bool,
 }
 
@@ -169,7 +172,7 @@ impl SystemSettings for Settings {
     fn validate(&self) -> Result<(), String> {
         match self.nodes {
             1..=100 => Ok(()),
-            nodes => Err(format!("--nodes {nodes}: a cluster has 1 to 100 nodes")),
+            nodes => Err(format!("--nodes {nodes}: the number of nodes must be between 1 and 100")),
         }
     }
 }

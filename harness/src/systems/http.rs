@@ -36,10 +36,10 @@ pub(crate) enum HttpError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The peer sent something that is no response this client knows.
-    #[error("not a response: {0}")]
+    #[error("malformed HTTP response: {0}")]
     Malformed(String),
     /// The peer sent more than a bound allows: of its head or its body.
-    #[error("response too long: its {0}")]
+    #[error("the {0} of the HTTP response is too long")]
     TooLong(&'static str),
 }
 
@@ -151,7 +151,7 @@ impl Connection {
         let request = request.header(header::HOST, self.host.to_string());
         let mut request = request
             .body(Full::new(body))
-            .map_err(|error| format!("the path `{path}` cannot be asked for: {error}"))?;
+            .map_err(|error| format!("invalid request path `{path}`: {error}"))?;
         request.headers_mut().extend(headers);
         self.next = Some(request);
         Ok(())
@@ -169,7 +169,8 @@ impl Connection {
     /// # Errors
     /// The request may have arrived all the same. The connection is of no use afterwards.
     pub(crate) async fn exchange(&mut self) -> Result<Response, HttpError> {
-        let request = self.next.take().ok_or_else(|| io::Error::other("nothing to send"))?;
+        let request =
+            self.next.take().ok_or_else(|| io::Error::other("there is no request to send"))?;
         self.in_step = false;
         self.sender.ready().await?;
         let (head, body) = self.sender.send_request(request).await?.into_parts();
@@ -230,11 +231,11 @@ async fn ask(
         encode(&mut connection);
         connection.exchange().await
     };
-    tokio::time::timeout(timeout, exchange).await.map_err(|_| late("answer"))?
+    tokio::time::timeout(timeout, exchange).await.map_err(|_| late("response"))?
 }
 
 fn late(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("no {what} in time"))
+    io::Error::new(io::ErrorKind::TimedOut, format!("timed out waiting for the {what}"))
 }
 
 #[cfg(test)]
@@ -322,11 +323,11 @@ mod tests {
             let chunk = format!("{ok}Transfer-Encoding: chunked\r\n\r\n");
             let chunks = format!("{chunk}fffff\r\n{}\r\n2\r\nxx\r\n0\r\n\r\n", "x".repeat(0xfffff));
             for (reply, reason) in [
-                (large, "its body"),
-                (chunks, "its body"),
+                (large, "the body of the HTTP response is too long"),
+                (chunks, "the body of the HTTP response is too long"),
                 (long, "response"),
-                ("SSH-2.0-x\r\n\r\n".to_owned(), "not a response"),
-                (format!("{ok}Content-Length: +3\r\n\r\nabc"), "not a response"),
+                ("SSH-2.0-x\r\n\r\n".to_owned(), "malformed HTTP response"),
+                (format!("{ok}Content-Length: +3\r\n\r\nabc"), "malformed HTTP response"),
             ] {
                 let error = answer(reply).await.expect_err("this is no response");
                 assert!(error.to_string().contains(reason), "`{error}` does not say `{reason}`");

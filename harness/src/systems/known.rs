@@ -14,24 +14,31 @@ const CRASH: &str = "crash";
 /// Faults that end a node's processes without a warning.
 const CRASHES: [&str; 5] = ["kill", "restart-storm", "power", "torn", "memory"];
 
-/// A bug that the makers of a database have confirmed.
+/// A phrase in violation messages that was reworded, as (old, new). Released cluster files have the
+/// old spelling in `shows`, so either spelling matches both.
+const REWORDED: (&str, &str) = ("twice within one opening", "twice within one subscription");
+
+/// A bug that the database's developers have confirmed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KnownBug {
-    /// What it does, in one sentence.
+    /// A one-sentence description of the bug.
     pub about: String,
-    /// Where it was published: an address, or `etcd-io/etcd#14370`.
+    /// Where the bug was published: a URL, or a reference such as `etcd-io/etcd#14370`.
     pub source: String,
-    /// The releases that have it. `12..12.4`: from 12 to the last before 12.4, which has the mend.
+    /// The ranges of affected releases. For example, `12..12.4` means that the bug exists from 12
+    /// on and is fixed in 12.4.
     pub releases: Vec<String>,
-    /// Words of a verdict that shows it, such as `write skew`. If left out: it can be any.
+    /// Phrases, such as `write skew`, of which the violation message must contain at least one. If
+    /// omitted, the bug matches any violation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shows: Vec<String>,
-    /// Kinds of faults of which one must have struck; `crash` stands for all that end a node at once.
-    /// If left out: it needs none.
+    /// Kinds of faults, of which at least one must have taken effect in the run. `crash` matches
+    /// every fault that stops a node abruptly. If omitted, the bug needs no fault.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<String>,
-    /// In clusters of so many nodes: `1`, or `2..` for two and more. If left out: in all.
+    /// The affected cluster sizes, such as `1`, or `2..` for two or more nodes. If omitted, all
+    /// sizes are affected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<String>,
 }
@@ -71,18 +78,22 @@ impl KnownBug {
     /// # Errors
     /// One sentence with the word at fault.
     pub(crate) fn validate(&self) -> Result<(), String> {
-        let wrong = |what: String| format!("`known`, {}: {what}", self.source);
+        let wrong = |what: String| format!("`known` entry for {}: {what}", self.source);
         if self.releases.is_empty() {
             return Err(wrong("`releases` is empty".into()));
         }
         for range in &self.releases {
             if read_range(range).is_none() {
-                return Err(wrong(format!("`{range}` is not written as `12..12.4`")));
+                return Err(wrong(format!(
+                    "`{range}` is not a valid range of releases; expected a range such as \
+                     `12..12.4`"
+                )));
             }
         }
         if let Some(nodes) = self.nodes.as_ref().filter(|nodes| read_nodes(nodes).is_none()) {
             return Err(wrong(format!(
-                "`nodes` is `{nodes}`: write `1`, or `2..` for two and more"
+                "`nodes` is `{nodes}`; expected a number such as `1`, or a range such as `2..` \
+                 for two or more"
             )));
         }
         let mut kinds = self.after.iter().filter(|kind| *kind != CRASH);
@@ -104,7 +115,7 @@ impl KnownBug {
         };
         let (fewest, most) = self.nodes.as_deref().map_or(Some((0, None)), read_nodes)?;
         let is_size = fewest <= ran.nodes && most.is_none_or(|most| ran.nodes <= most);
-        let shows = self.shows.iter().any(|words| ran.verdict.contains(words.as_str()));
+        let shows = self.shows.iter().any(|phrase| has_phrase(&ran.verdict, phrase));
         let met = [
             (self.after.is_empty(), self.after.iter().any(struck)),
             (self.shows.is_empty(), shows),
@@ -129,6 +140,12 @@ pub(crate) fn explanations(known: &[KnownBug], ran: &Ran) -> Vec<Explanation> {
     // Equal ones stay as the file has them.
     found.sort_by_key(|(fit, _)| std::cmp::Reverse(*fit));
     found.into_iter().map(|(_, explanation)| explanation).collect()
+}
+
+/// Whether a violation message contains a phrase of `shows`, in its old or its new spelling.
+fn has_phrase(message: &str, phrase: &str) -> bool {
+    let (old, new) = REWORDED;
+    message.replace(old, new).contains(phrase) || message.replace(new, old).contains(phrase)
 }
 
 fn read_range(text: &str) -> Option<(Release, Release)> {
@@ -161,6 +178,9 @@ fn release_in(system: &str) -> Option<Release> {
     };
     words.filter_map(numbers).next()
 }
+
+#[cfg(test)]
+mod shows_tests;
 
 #[cfg(test)]
 mod tests {
@@ -235,7 +255,9 @@ mod tests {
             change(&mut bug);
             bug.validate().expect_err("it is wrong")
         };
-        assert!(wrong(|bug| bug.releases = vec!["3.4".into()]).contains("`3.4` is not written"));
+        assert!(
+            wrong(|bug| bug.releases = vec!["3.4".into()]).contains("`3.4` is not a valid range")
+        );
         assert!(wrong(|bug| bug.releases.clear()).contains("`releases` is empty"));
         assert!(wrong(|bug| bug.nodes = Some("some".into())).contains("`nodes` is `some`"));
         assert!(wrong(|bug| bug.after = vec!["partitoin".into()]).contains("partitoin"));

@@ -256,17 +256,19 @@ pub trait System: Send + Sync {
         _add: &'a [Member],
         _remove: &'a [Member],
     ) -> Ask<'a, Asked> {
-        Box::pin(async { Asked::Refused("this system cannot change its members".into()) })
+        Box::pin(async { Asked::Refused("this system does not support membership changes".into()) })
     }
 
     /// Asks the leader to let a node vote that was announced and learns.
     fn promote<'a>(&'a self, _leader: &'a Member, _member: &'a Member) -> Ask<'a, Asked> {
-        Box::pin(async { Asked::Refused("this system has no learners".into()) })
+        Box::pin(async { Asked::Refused("this system does not support learners".into()) })
     }
 
     /// Asks the leader to hand its leadership to `to`.
     fn transfer<'a>(&'a self, _leader: &'a Member, _to: &'a Member) -> Ask<'a, Asked> {
-        Box::pin(async { Asked::Refused("this system cannot transfer its leadership".into()) })
+        Box::pin(async {
+            Asked::Refused("this system does not support leadership transfer".into())
+        })
     }
 
     /// The port on which every node is to serve, where a person has written how it is started: he may
@@ -281,12 +283,15 @@ pub trait System: Send + Sync {
     /// # Errors
     /// If it has none, or if none can be made.
     fn certify(&self, member: &Member, _has_expired: bool) -> Result<()> {
-        Err(anyhow::anyhow!("{} has no certificates of this run", member.id))
+        Err(anyhow::anyhow!("{} does not use TLS certificates issued by this run", member.id))
     }
 
     /// Which certificate a member shows.
     fn shown_certificate(&self, member: &Member) -> cluster_file::Shown {
-        cluster_file::Shown::Nothing(format!("{} has no certificates of this run", member.id))
+        cluster_file::Shown::Nothing(format!(
+            "{} does not use TLS certificates issued by this run",
+            member.id
+        ))
     }
 
     /// What is to be done once when all members are ready, before clients ask. Runs where they do.
@@ -336,7 +341,10 @@ pub const SYSTEMS: &[SystemInfo] = &[quorum::INFO, raft::INFO, etcd::INFO];
 fn validate_bug(bug: Option<Bug>, store: Store) -> Result<(), String> {
     let Some(bug) = bug else { return Ok(()) };
     if bug.store() != store {
-        return Err(format!("--bug {}: this bug belongs to another store", bug.id()));
+        return Err(format!(
+            "--bug {}: this planted bug belongs to a different built-in store",
+            bug.id()
+        ));
     }
     Planted::new(Some(bug)).map(|_| ())
 }

@@ -172,12 +172,13 @@ impl Candidate {
     /// A usage error in one sentence.
     pub(crate) fn at(path: &Path) -> Result<Candidate> {
         if release::looks_like_one(path) {
-            let release = release::open(path.to_str().context("its name is not UTF-8")?)?;
+            let release =
+                release::open(path.to_str().context("the release name is not valid UTF-8")?)?;
             let (path, said) = (PathBuf::from(release.name()), Ok(String::new()));
             return Ok(Candidate { release: Some(release), path, said, sha256: String::new() });
         }
         if image::looks_like_one(path) {
-            let word = path.to_str().context("its name is not UTF-8")?;
+            let word = path.to_str().context("the release name is not valid UTF-8")?;
             let Unpacked { image, folder } = image::open(word, Path::new(""))?;
             return Ok(Candidate {
                 release: None,
@@ -190,18 +191,20 @@ impl Candidate {
         let fails = |what: String| Err(usage(format!("--program {shown}: {what}"), ""));
         match std::fs::metadata(path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                return fails("this file is missing".into());
+                return fails("the file does not exist".into());
             }
-            Err(error) => return fails(format!("cannot read it: {error}")),
-            Ok(data) if data.is_dir() => return fails("this is a folder, not a program".into()),
+            Err(error) => return fails(format!("cannot read the file: {error}")),
+            Ok(data) if data.is_dir() => return fails("this is a directory, not a program".into()),
             Ok(_) if !is_program(path) => {
-                return fails(format!("it is not executable; try `chmod +x {shown}`"));
+                return fails(format!("the file is not executable; try `chmod +x {shown}`"));
             }
             Ok(_) => {}
         }
-        let path = without_detours(std::path::absolute(path).context("find the current folder")?);
+        let path = without_detours(
+            std::path::absolute(path).context("cannot determine the current directory")?,
+        );
         if path.to_str().is_none() {
-            return fails("the path is not UTF-8".into());
+            return fails("the path is not valid UTF-8".into());
         }
         let said = match start(&path, &etcd::environment()) {
             Ok(child) => version_of(child).map_err(|error| format!("{error:#}")),
@@ -230,7 +233,7 @@ impl Candidate {
         if !system.settings().is_described() && Unpacked::at(path).is_some() {
             let name = system.name();
             return Err(usage(
-                format!("--program: `{name}` does not run from an image"),
+                format!("--program: the system `{name}` cannot run from a container image"),
                 "write a cluster file with `image = \"…\"`",
             ));
         }
@@ -242,7 +245,13 @@ impl Candidate {
         };
         let version = version.map_err(|error| {
             let name = system.name();
-            usage(format!("--program {}: cannot test it as {name}: {error:#}", path.display()), "")
+            usage(
+                format!(
+                    "--program {}: cannot test this program as {name}: {error:#}",
+                    path.display()
+                ),
+                "",
+            )
         })?;
         let (path, sha256) = (path.clone(), sha256.clone());
         Ok(Program { path, version, sha256, named: true, release: None, starts: None })
@@ -279,7 +288,7 @@ fn start(program: &Path, environment: &BTreeMap<String, String>) -> Result<Child
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    asked.spawn().map_err(|error| anyhow!("it does not start: {}", why_not(program, &error)))
+    asked.spawn().map_err(|error| anyhow!("cannot start the program: {}", why_not(program, &error)))
 }
 
 /// Why the kernel refuses to start a file, which says only that something is missing or wrong.
@@ -292,22 +301,25 @@ fn why_not(program: &Path, error: &std::io::Error) -> String {
     match (error.kind(), interpreter) {
         (std::io::ErrorKind::NotFound, Some(interpreter)) => {
             let interpreter = squall_checker::escape::visible(interpreter, 200);
-            format!("it is a script for `{interpreter}`, which is missing")
+            format!("the script's interpreter `{interpreter}` does not exist")
         }
         (std::io::ErrorKind::NotFound, None) if is_elf => {
-            "it was built for another system: the loader that it names is missing (`file` says which)"
+            "the program was built for a different system, and its dynamic loader is missing (run \
+             `file` on it to see which loader it needs)"
                 .into()
         }
         _ if error.raw_os_error() != Some(nix::libc::ENOEXEC) => error.to_string(),
-        _ if is_elf => "it was built for another kind of processor, or is damaged".into(),
-        _ => "it is neither a program nor a script, which begins with `#!`".into(),
+        _ if is_elf => {
+            "the program was built for a different CPU architecture, or is corrupt".into()
+        }
+        _ => "the file is neither an executable nor a script that starts with `#!`".into(),
     }
 }
 
 fn version_of(mut child: Child) -> Result<String> {
     let pause = Duration::from_millis(10);
     for _ in 0..VERSION_BOUND.as_millis() / pause.as_millis() {
-        if let Some(status) = child.try_wait().context("wait for its version")? {
+        if let Some(status) = child.try_wait().context("cannot wait for `--version` to finish")? {
             let said = beginning(child.stdout.take())?;
             return check_end(status, said, &beginning(child.stderr.take())?);
         }
@@ -315,8 +327,8 @@ fn version_of(mut child: Child) -> Result<String> {
     }
     // It may have ended this moment.
     let _ = child.kill();
-    child.wait().context("wait for its version")?;
-    bail!("`--version` does not end within {} s", VERSION_BOUND.as_secs())
+    child.wait().context("cannot wait for `--version` to finish")?;
+    bail!("`--version` did not finish within {} s", VERSION_BOUND.as_secs())
 }
 
 fn check_end(status: ExitStatus, said: String, complaint: &str) -> Result<String> {
@@ -326,15 +338,15 @@ fn check_end(status: ExitStatus, said: String, complaint: &str) -> Result<String
     let complaint = complaint.lines().next().unwrap_or_default().trim();
     let colon = if complaint.is_empty() { "" } else { ": " };
     bail!(
-        "`--version` fails with {status}{colon}{}",
+        "`--version` failed with {status}{colon}{}",
         squall_checker::escape::visible(complaint, 200)
     )
 }
 
 fn beginning(pipe: Option<impl Read>) -> Result<String> {
     let mut said = Vec::new();
-    let pipe = pipe.context("its output is a pipe")?;
-    pipe.take(SAID_BYTES_MAX).read_to_end(&mut said).context("read what it says")?;
+    let pipe = pipe.context("cannot open the program's output")?;
+    pipe.take(SAID_BYTES_MAX).read_to_end(&mut said).context("cannot read the program's output")?;
     Ok(String::from_utf8_lossy(&said).into_owned())
 }
 
@@ -344,14 +356,14 @@ pub(super) fn squall_version_in(said: &str) -> Result<String> {
     let version = first.strip_prefix("squall ").map(str::trim).filter(|it| !it.is_empty());
     let Some(version) = version else {
         let said: String = first.chars().take(80).collect();
-        bail!("it is not a `squall` program; `--version` says {said:?}");
+        bail!("the program is not a `squall` binary; `--version` printed {said:?}");
     };
     Ok(version.chars().filter(|c| c.is_ascii_graphic()).take(40).collect())
 }
 
 /// The running program, which holds Squall's own stores.
 pub(super) fn this_program() -> Result<(PathBuf, String)> {
-    let path = std::env::current_exe().context("find the running program")?;
+    let path = std::env::current_exe().context("cannot locate the running executable")?;
     Ok((path, crate::build::ID.to_owned()))
 }
 
@@ -410,19 +422,20 @@ mod tests {
     #[test]
     fn a_program_that_cannot_be_tested_is_refused_in_one_sentence() {
         let missing = Program::named(Path::new("/nowhere/squall"), &raft()).unwrap_err();
-        assert_eq!(missing.to_string(), "--program /nowhere/squall: this file is missing");
+        assert_eq!(missing.to_string(), "--program /nowhere/squall: the file does not exist");
         let folder = Program::named(Path::new("/"), &raft()).unwrap_err().to_string();
-        assert!(folder.contains("this is a folder"), "{folder}");
-        assert!(refusal("#!/bin/sh\n", 0o644).contains("it is not executable"));
-        assert!(refusal("\x7fELF, but broken", 0o755).contains("it does not start"));
-        assert!(
-            refusal("#! /no/such/shell\n", 0o755).contains("`/no/such/shell`, which is missing")
-        );
-        assert!(refusal("hello\n", 0o755).contains("neither a program nor a script"));
+        assert!(folder.contains("this is a directory"), "{folder}");
+        assert!(refusal("#!/bin/sh\n", 0o644).contains("the file is not executable"));
+        assert!(refusal("\x7fELF, but broken", 0o755).contains("cannot start the program"));
+        assert!(refusal("#! /no/such/shell\n", 0o755).contains("`/no/such/shell` does not exist"));
+        assert!(refusal("hello\n", 0o755).contains("neither an executable nor a script"));
         let fails = refusal("#!/bin/sh\necho no such library >&2\nexit 127\n", 0o755);
         assert!(fails.contains("127: no such library"), "{fails}");
         let other = refusal("#!/bin/sh\necho etcd Version: 3.5.1\n", 0o755);
-        assert!(other.contains("cannot test it as raft") && other.contains("3.5.1"), "{other}");
+        assert!(
+            other.contains("cannot test this program as raft") && other.contains("3.5.1"),
+            "{other}"
+        );
     }
 
     #[test]

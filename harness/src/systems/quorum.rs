@@ -35,13 +35,15 @@ const WALL_NS: &str = "wall_ns";
 /// What `squall list systems` says.
 pub(super) const INFO: SystemInfo = SystemInfo {
     name: "quorum",
-    about: "Squall's own leaderless store: consistent hash ring, N replicas, quorums R and W, write-back on reads",
+    about: "Squall's built-in leaderless store: consistent hash ring, N replicas, read and write \
+         quorums R and W, write-back on reads",
     expected: &[
         ("(default: --n 3 --r 2 --w 2)", "valid"),
         ("--r 1 --w 1", "invalid"),
         (
             "--r 3 --w 1",
-            "invalid, although R+W>N: the next write's version read can miss a write that reached only one replica",
+            "invalid, although R+W>N: when a write looks up the latest version, it can miss an \
+             earlier write that reached only one replica",
         ),
         ("--versions coordinator-local", "invalid"),
         (
@@ -50,43 +52,47 @@ pub(super) const INFO: SystemInfo = SystemInfo {
         ),
         (
             "--versions hlc",
-            "valid while the clocks agree; invalid in some runs when they differ, as a node learns most time stamps in time, but not all",
+            "valid while the clocks agree; invalid in some runs when they differ, because a node \
+             does not always see the latest timestamp before it writes",
         ),
-        ("--versions hlc --version-read", "valid, even with wrong clocks"),
+        ("--versions hlc --version-read", "valid, even with clock skew"),
         (
             "--versions vector",
-            "valid by its own rule: a read returns a set, and later reads contain each acknowledged value or one that replaced it",
+            "valid under a multi-value model: a read returns a set of values, and later reads \
+             must contain each acknowledged value or a value that replaced it",
         ),
         ("--versions vector --r 1 --w 1", "invalid"),
         ("--digest-reads", "valid"),
         (
             "--anti-entropy-ms 0, --no-hints",
-            "valid: both only bring replicas up to date, and do not count towards R or W",
+            "valid: anti-entropy and hints only bring replicas up to date, and do not count \
+             towards R or W",
         ),
         ("--reaping safe (default), never", "valid, also with --deletes"),
         (
             "--reaping grace --deletes 20",
-            "invalid in some runs: a tombstone that is removed by age lets the deleted value come back",
+            "invalid in some runs: removing a tombstone after a fixed time can resurrect the \
+             deleted value",
         ),
-        ("--no-write-back", "invalid in some runs; hints and anti-entropy make it rarer"),
+        ("--no-write-back", "invalid in some runs; hints and anti-entropy make violations rarer"),
     ],
-    fault_model: "crash, pause, any network fault, power loss, disk errors (the node exits), wrong wall clocks unless they make the versions; \
-                  the members are fixed for a run",
+    fault_model: "crashes, pauses, any network fault, power loss, disk errors (the node exits), wall-clock \
+         skew unless versions come from the wall clock; membership is fixed during a run",
     available: || Ok(()),
 };
 
-/// How a coordinator makes versions.
+/// How a coordinator assigns versions to writes.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, clap::ValueEnum,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Versions {
-    /// One more than the newest version on a majority.
+    /// One more than the newest version found on a majority of replicas.
     #[default]
     Quorum,
     /// The coordinator's wall clock.
     WallClock,
-    /// A counter that each coordinator keeps.
+    /// A separate counter on each coordinator.
     CoordinatorLocal,
     /// A hybrid logical clock.
     Hlc,
@@ -110,35 +116,36 @@ impl Versions {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
-    /// Members of the cluster.
+    /// Number of nodes in the cluster.
     #[serde(default = "usual_nodes")]
     pub nodes: u32,
-    /// Replicas of each key; 3, or fewer if there are fewer nodes, where a plan leaves it out.
+    /// Number of replicas of each key. Defaults to 3, or to the number of nodes if that is smaller.
     #[serde(default)]
     pub n: u32,
-    /// Replies a read waits for; a majority of N where a plan leaves it out.
+    /// The read quorum: how many responses a read waits for. Defaults to a majority of N.
     #[serde(default)]
     pub r: u32,
-    /// Durable acknowledgements a write waits for; a majority of N where a plan leaves it out.
+    /// The write quorum: how many durable acknowledgements a write waits for. Defaults to a
+    /// majority of N.
     #[serde(default)]
     pub w: u32,
-    /// Whether a read makes its value durable on W replicas before it replies.
+    /// Whether a read makes the value that it returns durable on W replicas before it responds.
     #[serde(default = "writes_back")]
     pub write_back: bool,
-    /// How versions are made.
+    /// How versions are assigned to writes.
     #[serde(default)]
     pub versions: Versions,
     /// Fixed offsets of nodes' wall clocks, in milliseconds.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub clock_offset_ms: BTreeMap<String, i64>,
-    /// The failure domain of each node, as the store is told, so that replicas of a key are in
-    /// different ones; none: the ring alone decides.
+    /// The failure domain of each node. The store places the replicas of a key in different
+    /// domains. If empty, only the hash ring determines the placement.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub domains: BTreeMap<String, String>,
-    /// What the store does beside its quorums.
+    /// Additional options of the store, such as anti-entropy and hinted handoff.
     #[serde(default, skip_serializing_if = "Extras::is_default")]
     pub extras: Extras,
-    /// The planted bug that is switched on.
+    /// The planted bug to enable, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub bug: Option<Bug>,
@@ -214,27 +221,25 @@ impl SystemSettings for Settings {
             Versions::Hlc => !self.extras.version_read,
             Versions::Quorum | Versions::CoordinatorLocal | Versions::Vector => false,
         };
-        (by_clock && fault == Mechanism::Clocks).then_some("the wall clock makes its versions")
+        (by_clock && fault == Mechanism::Clocks).then_some("its versions come from the wall clock")
     }
 
     fn validate(&self) -> Result<(), String> {
         let Settings { nodes, n, r, w, .. } = *self;
         let rules = [
-            (nodes == 0 || nodes > 100, format!("--nodes {nodes}: a cluster has 1 to 100 nodes")),
+            (
+                nodes == 0 || nodes > 100,
+                format!("--nodes {nodes}: the number of nodes must be between 1 and 100"),
+            ),
             (
                 n == 0 || n > nodes,
                 format!(
-                    "--n {n}: a key has at least 1 replica, and at most one on each of the {nodes} nodes"
+                    "--n {n}: the number of replicas must be between 1 and the number of nodes \
+                     ({nodes})"
                 ),
             ),
-            (
-                r == 0 || r > n,
-                format!("--r {r}: a read waits for at least 1 and at most N={n} replies"),
-            ),
-            (
-                w == 0 || w > n,
-                format!("--w {w}: a write waits for at least 1 and at most N={n} acknowledgements"),
-            ),
+            (r == 0 || r > n, format!("--r {r}: the read quorum must be between 1 and N={n}")),
+            (w == 0 || w > n, format!("--w {w}: the write quorum must be between 1 and N={n}")),
             (
                 self.extras.version_read && self.versions != Versions::Hlc,
                 "--version-read works only with --versions hlc".into(),
@@ -254,7 +259,9 @@ impl SystemSettings for Settings {
         }
         if !self.domains.is_empty() && self.domains.len() != nodes as usize {
             let given = self.domains.len();
-            return Err(format!("`domains` has {given} of {nodes} nodes; name all nodes or none"));
+            return Err(format!(
+                "`domains` lists only {given} of the {nodes} nodes; list all nodes or none"
+            ));
         }
         let plain = |domain: &&String| {
             !domain.is_empty()
@@ -262,7 +269,8 @@ impl SystemSettings for Settings {
         };
         if let Some(odd) = self.domains.values().find(|domain| !plain(domain)) {
             return Err(format!(
-                "`domains`: `{odd}` is not a name; use letters, digits, `-`, `_` and `.`"
+                "`domains`: `{odd}` is not a valid domain name; use only letters, digits, `-`, \
+                 `_` and `.`"
             ));
         }
         super::validate_bug(self.bug, squall_node::bugs::Store::Quorum)
@@ -360,7 +368,7 @@ impl System for Quorum {
         Box::pin(async move {
             match ask(endpoint(member.address), &Request::Status {}, ASK_TIMEOUT).await? {
                 Reply::Status(fields) => Ok(node_status(&fields)),
-                other => bail!("{} answered a status request with {other:?}", member.id),
+                other => bail!("{} responded to a status request with {other:?}", member.id),
             }
         })
     }
@@ -369,7 +377,7 @@ impl System for Quorum {
         Box::pin(async move {
             match ask(endpoint(member.address), &Request::Status {}, ASK_TIMEOUT).await? {
                 Reply::Status(fields) => Ok(wall_clock_in(&fields)),
-                other => bail!("{} answered a status request with {other:?}", member.id),
+                other => bail!("{} responded to a status request with {other:?}", member.id),
             }
         })
     }
@@ -391,10 +399,10 @@ impl System for Quorum {
         Box::pin(async move {
             match ask(endpoint(member.address), &Request::Replicas { key }, ASK_TIMEOUT)
                 .await
-                .context("ask for replicas")?
+                .context("cannot query the replicas of the key")?
             {
                 Reply::Replicas { nodes } => Ok(Some(nodes)),
-                other => bail!("{} answered a request for replicas with {other:?}", member.id),
+                other => bail!("{} responded to a request for replicas with {other:?}", member.id),
             }
         })
     }
@@ -489,7 +497,7 @@ impl StoreClient for QuorumClient {
                 (other, _) => {
                     return Err(ErrorNote::new(
                         "unsupported",
-                        format!("a quorum store has no {other:?}"),
+                        format!("the quorum store does not support the operation {other:?}"),
                     ));
                 }
             }

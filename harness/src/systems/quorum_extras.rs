@@ -5,52 +5,53 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_node::quorum::Upkeep;
 
-/// When a node lets the tombstone of a deleted key go.
+/// When a node removes the tombstone of a deleted key.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, clap::ValueEnum,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Reaping {
-    /// When no older write can arrive any more
+    /// Once no older write can still arrive
     Safe,
     /// After a fixed time, even if older writes can still arrive
     Grace,
-    /// Never
+    /// Keep tombstones forever
     Never,
 }
 
-/// The options. What is not given is left to the node's own default.
+/// Additional options of the quorum store. Options that are not set use the store's defaults.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, clap::Args)]
 #[serde(default, deny_unknown_fields)]
 pub struct Extras {
-    /// quorum: with `--versions hlc`, a write first asks a majority for their versions
+    /// quorum: with `--versions hlc`, query a majority of replicas for their versions before each
+    /// write
     #[arg(long, help_heading = "System")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub version_read: bool,
 
-    /// quorum: a read asks one replica for the value and the others for a version and a checksum
+    /// quorum: read the value from one replica, and only a version and a checksum from the others
     #[arg(long, help_heading = "System")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub digest_reads: bool,
 
-    /// quorum: time between two anti-entropy exchanges of a replica, in milliseconds; 0 disables
-    /// them [default: 500]
+    /// quorum: interval between a replica's anti-entropy exchanges, in milliseconds; 0 disables
+    /// anti-entropy [default: 500]
     #[arg(long, value_name = "MS", help_heading = "System")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub anti_entropy_ms: Option<u64>,
 
-    /// quorum: disables hinted handoff: coordinators do not store writes for replicas that did not
-    /// acknowledge them
+    /// quorum: disable hinted handoff, so that coordinators do not store writes for replicas that
+    /// did not acknowledge them
     #[arg(long, help_heading = "System")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_hints: bool,
 
-    /// quorum: when the tombstone of a deleted key is removed [default: safe]
+    /// quorum: when to remove the tombstone of a deleted key [default: safe]
     #[arg(long, value_name = "RULE", value_enum, help_heading = "System")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reaping: Option<Reaping>,
 
-    /// quorum: age in milliseconds at which a tombstone may be removed [default: 2000]
+    /// quorum: minimum age of a tombstone before it may be removed, in milliseconds [default: 2000]
     #[arg(long, value_name = "MS", help_heading = "System")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reap_after_ms: Option<u64>,

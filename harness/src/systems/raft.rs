@@ -36,39 +36,42 @@ pub const PORT: u16 = 7000;
 /// What `squall list systems` says.
 pub(super) const INFO: SystemInfo = SystemInfo {
     name: "raft",
-    about: "Squall's own Raft store: pre-vote, check-quorum, read-index, snapshots, joint consensus, client sessions",
+    about: "Squall's built-in Raft store: pre-vote, check-quorum, read-index, snapshots, joint \
+         consensus, client sessions",
     expected: &[
         ("(default: --read-mode read-index)", "valid"),
         ("--read-mode lease", "valid while all clocks run at the same speed"),
         (
             "--read-mode local",
-            "invalid: a member answers from its own state, and may lag or be cut off",
+            "invalid: a member serves reads from its local state, which is stale if the member \
+             lags or is partitioned",
         ),
         (
             "--workload counter --retry idempotent",
-            "valid: sessions make each increment happen exactly once",
+            "valid: client sessions ensure that each increment is applied exactly once",
         ),
         (
             "--workload counter --retry blind",
-            "invalid when a reply is lost: the increment then happens twice",
+            "invalid when a response is lost, because the retried increment is applied twice",
         ),
     ],
-    fault_model: "crash, pause, any network fault, power loss, disk errors (the node exits), wrong wall clocks except with lease reads",
+    fault_model: "crashes, pauses, any network fault, power loss, disk errors (the node exits), wall-clock \
+         skew except with lease reads",
     available: || Ok(()),
 };
 
-/// How reads are answered.
+/// How reads are served.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, clap::ValueEnum,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Reads {
-    /// By the leader, after a majority has confirmed that it still leads.
+    /// The leader serves a read after a majority confirms that it is still the leader.
     #[default]
     ReadIndex,
-    /// By the leader, while its clock says that no other leader can have been elected.
+    /// The leader serves reads while, by its own clock, no other leader can have been elected.
     Lease,
-    /// By any member, from its own state, which may be stale.
+    /// Any member serves reads from its local state, which may be stale.
     Local,
 }
 
@@ -86,13 +89,13 @@ impl Reads {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
-    /// Members of the cluster.
+    /// Number of nodes in the cluster.
     pub nodes: u32,
-    /// How reads are answered.
+    /// How reads are served.
     pub reads: Reads,
-    /// Entries between two snapshots.
+    /// Number of log entries between snapshots.
     pub snapshot_every: u32,
-    /// The planted bug that is switched on.
+    /// The planted bug to enable, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub bug: Option<Bug>,
@@ -164,16 +167,22 @@ impl SystemSettings for Settings {
 
     fn disclaims(&self, fault: Mechanism) -> Option<&'static str> {
         (self.reads == Reads::Lease && fault == Mechanism::Clocks)
-            .then_some("its leases depend on the clocks")
+            .then_some("its lease reads depend on the clocks")
     }
 
     fn validate(&self) -> Result<(), String> {
         match self.nodes {
             0 | 101.. => {
-                return Err(format!("--nodes {}: a cluster has 1 to 100 nodes", self.nodes));
+                return Err(format!(
+                    "--nodes {}: the number of nodes must be between 1 and 100",
+                    self.nodes
+                ));
             }
             _ if self.snapshot_every == 0 => {
-                return Err("--snapshot-every 0: a snapshot holds at least one entry".into());
+                return Err(
+                    "--snapshot-every 0: the snapshot interval must be at least one log entry"
+                        .into(),
+                );
             }
             _ => {}
         }
@@ -351,7 +360,7 @@ async fn request_of_nemesis(leader: &Member, request: Request<'_>) -> Asked {
         Ok(Reply::Members { .. } | Reply::Transferred { .. }) => Asked::Done,
         Ok(Reply::Failed(note)) => Asked::Refused(format!("{}: {}", note.kind, note.message)),
         Ok(Reply::Unknown(note)) => Asked::Unknown(format!("{}: {}", note.kind, note.message)),
-        Ok(other) => Asked::Unknown(format!("it answered {other:?}")),
+        Ok(other) => Asked::Unknown(format!("unexpected response {other:?}")),
         Err(error) => Asked::Unknown(error.to_string()),
     }
 }
@@ -369,7 +378,7 @@ fn serves(fields: &serde_json::Map<String, serde_json::Value>) -> bool {
 async fn status_of(member: &Member) -> Result<serde_json::Map<String, serde_json::Value>> {
     match ask(endpoint(member.address), &Request::Status {}, ASK_TIMEOUT).await? {
         Reply::Status(fields) => Ok(fields),
-        other => bail!("{} answered a status request with {other:?}", member.id),
+        other => bail!("{} responded to a status request with {other:?}", member.id),
     }
 }
 

@@ -46,7 +46,7 @@ pub(crate) trait SystemSettings {
     /// # Errors
     /// One sentence that says why they cannot.
     fn transactions(&self) -> Result<(), String> {
-        Err(format!("`{}` has none", self.name()))
+        Err(format!("`{}` does not support transactions", self.name()))
     }
 
     /// Whether its clients can use queues and locks.
@@ -54,7 +54,11 @@ pub(crate) trait SystemSettings {
     /// # Errors
     /// One sentence that says why they cannot.
     fn queues_and_locks(&self) -> Result<(), String> {
-        Err(format!("`{}` has no client for it; a cluster file names one", self.name()))
+        Err(format!(
+            "the built-in client for `{}` does not support this workload; use a cluster file with \
+             a client program",
+            self.name()
+        ))
     }
 
     /// The isolation level that it promises for transactions, where that is known.
@@ -197,18 +201,18 @@ pub(crate) trait SystemSettings {
     }
 }
 
-/// A system with its settings, as it stands in a plan.
+/// The system under test and its settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum SystemPlan {
-    /// Squall's own quorum store.
+    /// Squall's built-in quorum store.
     Quorum(quorum::Settings),
-    /// Squall's own Raft store.
+    /// Squall's built-in Raft store.
     Raft(raft::Settings),
     /// etcd 3.
     Etcd(etcd::Settings),
-    /// A database that a cluster file describes.
+    /// A database that is described by a cluster file.
     ClusterFile(Box<cluster_file::Settings>),
 }
 

@@ -234,7 +234,7 @@ pub(crate) enum WireError {
     #[error(transparent)]
     Io(#[from] std::io::Error),
     /// The peer sent something that is no reply.
-    #[error("not a reply: {0}")]
+    #[error("malformed response: {0}")]
     Malformed(String),
 }
 
@@ -256,7 +256,7 @@ impl Connection {
     ) -> Result<Connection, WireError> {
         let stream = tokio::time::timeout(timeout, TcpStream::connect(address))
             .await
-            .map_err(|_| timed_out("connect"))??;
+            .map_err(|_| timed_out("connection"))??;
         stream.set_nodelay(true)?;
         Ok(Connection {
             stream,
@@ -303,7 +303,7 @@ impl Connection {
         let length = self.stream.read_u32().await? as usize;
         if length == 0 || length > FRAME_BYTES_MAX {
             return Err(WireError::Malformed(format!(
-                "frame of {length} bytes, the bound is {FRAME_BYTES_MAX}"
+                "invalid frame length of {length} bytes; the limit is {FRAME_BYTES_MAX}"
             )));
         }
         self.input.resize(length, 0);
@@ -329,7 +329,7 @@ pub(crate) async fn ask(
         connection.exchange().await
     })
     .await
-    .map_err(|_| timed_out("answer"))?
+    .map_err(|_| timed_out("response"))?
 }
 
 /// Connects, and does not wait for a lost packet. A refusal is final.
@@ -346,7 +346,7 @@ async fn connect_soon(address: SocketAddr) -> Result<Connection, WireError> {
 }
 
 fn timed_out(what: &str) -> std::io::Error {
-    std::io::Error::new(std::io::ErrorKind::TimedOut, format!("no {what} in time"))
+    std::io::Error::new(std::io::ErrorKind::TimedOut, format!("timed out waiting for the {what}"))
 }
 
 fn encode_frame(frame: &impl Serialize, out: &mut Vec<u8>) {
@@ -364,7 +364,7 @@ fn decode_reply(payload: &[u8]) -> Result<ReplyFrame, WireError> {
         serde_json::from_slice(payload).map_err(|error| WireError::Malformed(error.to_string()))?;
     if frame.v == 0 || frame.v > 2 {
         return Err(WireError::Malformed(format!(
-            "format version {}, this reader knows 1 and 2",
+            "unsupported protocol version {}; only versions 1 and 2 are supported",
             frame.v
         )));
     }

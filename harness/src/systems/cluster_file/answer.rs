@@ -19,8 +19,12 @@ impl Answer {
     /// With whether the program asks to be kept, although it does not know the outcome.
     pub(super) fn parse(line: &str) -> Result<(Answer, bool), String> {
         let short: String = line.chars().take(80).collect();
-        let mut object: Map<String, Value> = serde_json::from_str(line)
-            .map_err(|_| format!("not an answer in JSON: `{short}`. Logs go to standard error"))?;
+        let mut object: Map<String, Value> = serde_json::from_str(line).map_err(|_| {
+            format!(
+                "the response is not a JSON object: `{short}`; write logs to standard error, not \
+                 to standard output"
+            )
+        })?;
         let text = |value: Value| match value {
             Value::String(text) => text,
             other => other.to_string(),
@@ -40,7 +44,8 @@ impl Answer {
             }
         }
         Err(format!(
-            "`{short}` has none of `ok`, `differs`, `failed` and `unknown`, or more than one"
+            "the response `{short}` must have exactly one of the fields `ok`, `differs`, `failed` \
+             and `unknown`"
         ))
     }
 }
@@ -64,11 +69,11 @@ mod tests {
             assert_eq!(Answer::parse(line), Ok((answer, stays)));
         }
         for (line, said) in [
-            ("connecting…", "Logs go to standard error"),
-            ("17", "Logs go to standard error"),
-            ("{}", "has none of"),
-            (r#"{"ok": 1, "failed": "x"}"#, "more than one"),
-            (r#"{"error": "x"}"#, "has none of"),
+            ("connecting…", "write logs to standard error"),
+            ("17", "write logs to standard error"),
+            ("{}", "must have exactly one of"),
+            (r#"{"ok": 1, "failed": "x"}"#, "must have exactly one of"),
+            (r#"{"error": "x"}"#, "must have exactly one of"),
         ] {
             let error = Answer::parse(line).expect_err("this is not an answer");
             assert!(error.contains(said), "{error}");

@@ -107,7 +107,7 @@ async fn ask_url(url: &str, bound: Duration) -> Answer {
     let (host, path) = parts_of(url).map_err(No::Said)?;
     match http::get(host, path, bound).await {
         Ok(response) if response.status == 200 => Ok(()),
-        Ok(response) => Err(No::Said(format!("{url} answers {}", response.status))),
+        Ok(response) => Err(No::Said(format!("{url} responded with status {}", response.status))),
         Err(HttpError::Io(error)) if error.kind() == ErrorKind::TimedOut => {
             Err(No::Late(format!("{url}: {error}")))
         }
@@ -122,7 +122,8 @@ pub(super) fn parts_of(url: &str) -> Result<(SocketAddr, &str), String> {
     let address = host
         .parse()
         .or_else(|_| host.parse::<Ipv4Addr>().map(|address| SocketAddr::from((address, 80))));
-    let address = address.map_err(|_| format!("`{url}`: write `http://$IP:PORT/PATH`"))?;
+    let address =
+        address.map_err(|_| format!("invalid URL `{url}`: expected `http://$IP:PORT/PATH`"))?;
     Ok((address, if path.is_empty() { "/" } else { path }))
 }
 
@@ -204,7 +205,9 @@ fn cause_in(said: &str) -> Option<&str> {
 
 /// What a command has printed, or why it has failed; `ended` is `None` if it took too long.
 fn answer(command: &str, bound: Duration, ended: Option<io::Result<Output>>) -> Result<String, No> {
-    let late = || format!("`{}` does not end within {} s", first_line(command), bound.as_secs());
+    let late = || {
+        format!("the command `{}` did not finish within {} s", first_line(command), bound.as_secs())
+    };
     let output = ended.ok_or_else(|| No::Late(late()))?;
     let output = output.map_err(|error| No::Late(format!("cannot wait for a shell: {error}")))?;
     if output.status.success() {
@@ -215,7 +218,11 @@ fn answer(command: &str, bound: Duration, ended: Option<io::Result<Output>>) -> 
     let said = said.iter().find_map(|said| cause_in(said)).unwrap_or_default();
     let said: String = said.chars().take(SAID_CHARS_MAX).collect();
     let colon = if said.is_empty() { "" } else { ": " };
-    Err(No::Said(format!("`{}` ends with {}{colon}{said}", first_line(command), output.status)))
+    Err(No::Said(format!(
+        "the command `{}` failed with {}{colon}{said}",
+        first_line(command),
+        output.status
+    )))
 }
 
 fn first_line(command: &str) -> String {

@@ -55,7 +55,8 @@ impl Certificates {
     /// # Errors
     /// If `openssl` is missing or fails.
     pub(super) fn begin(folder: PathBuf, port: u16) -> Result<Certificates> {
-        fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
+        fs::create_dir_all(&folder)
+            .with_context(|| format!("cannot create {}", folder.display()))?;
         let days = VALID_DAYS.to_string();
         let words = ["req", "-x509", "-subj", "/CN=Squall", "-days", &days];
         openssl(&folder, &[&words[..], &KEY, &["-keyout", "ca.key", "-out", "ca.pem"]].concat())?;
@@ -81,8 +82,10 @@ impl Certificates {
             return Ok(());
         }
         drop(of_nodes);
-        fs::create_dir_all(folder).with_context(|| format!("make {}", folder.display()))?;
-        fs::copy(self.folder.join("ca.pem"), folder.join("ca.pem")).context("copy ca.pem")?;
+        fs::create_dir_all(folder)
+            .with_context(|| format!("cannot create {}", folder.display()))?;
+        fs::copy(self.folder.join("ca.pem"), folder.join("ca.pem"))
+            .context("cannot copy ca.pem")?;
         self.renew(node, false)
     }
 
@@ -92,7 +95,9 @@ impl Certificates {
     /// As [`Certificates::begin`], or if the node never ran.
     pub(super) fn renew(&self, node: &Member, has_expired: bool) -> Result<()> {
         let of_nodes = self.of_nodes.lock().expect("no holder of this lock panics").clone();
-        let folder = of_nodes.get(&node.id).with_context(|| format!("{} never ran", node.id))?;
+        let folder = of_nodes
+            .get(&node.id)
+            .with_context(|| format!("node {} was never started", node.id))?;
         let names = format!("DNS:{},IP:{}", node.id, node.address);
         let days = if has_expired { EXPIRED_DAYS } else { VALID_DAYS };
         self.sign(folder, &node.id, &names, days)
@@ -106,7 +111,8 @@ impl Certificates {
         };
         let extensions =
             format!("subjectAltName={names}\nextendedKeyUsage=serverAuth,clientAuth\n");
-        fs::write(folder.join("names"), extensions).context("write what a certificate is for")?;
+        fs::write(folder.join("names"), extensions)
+            .context("cannot write the certificate's extensions file")?;
         let subject = format!("/CN={name}");
         let asks = ["req", "-new", "-subj", &subject, "-keyout", "key.pem", "-out", "request"];
         openssl(folder, &[&asks[..], &KEY].concat())?;
@@ -156,7 +162,7 @@ impl Certificates {
                 };
             }
         }
-        Shown::Nothing(format!("{} shows no certificate on port {}", node.id, self.port))
+        Shown::Nothing(format!("{} presented no TLS certificate on port {}", node.id, self.port))
     }
 }
 
@@ -166,7 +172,7 @@ impl Described {
         match self.certificates.get() {
             Some(Ok(made)) => Ok(made),
             Some(Err(why)) => bail!("{why}"),
-            None => bail!("this run has no certificates"),
+            None => bail!("this run has no TLS certificates"),
         }
     }
 
@@ -184,7 +190,9 @@ impl Described {
         let folder = files.data.with_file_name("tls");
         let given = self.made_certificates().and_then(|made| made.give_first(member, &folder));
         // The node will say that its certificate is missing.
-        given.unwrap_or_else(|error| tracing::error!("no certificate: {error:#}"));
+        given.unwrap_or_else(|error| {
+            tracing::error!("cannot create the node's TLS certificate: {error:#}")
+        });
         Some(folder)
     }
 }
@@ -195,10 +203,10 @@ fn openssl(folder: &Path, words: &[&str]) -> Result<()> {
         .current_dir(folder)
         .stdin(Stdio::null())
         .output()
-        .context("`tls = true` needs the program `openssl`: apt-get install openssl")?;
+        .context("`tls = true` needs `openssl`; install it with `apt-get install openssl`")?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
-        bail!("`openssl {}` fails: {}", words[0], said.lines().last().unwrap_or_default());
+        bail!("`openssl {}` failed: {}", words[0], said.lines().last().unwrap_or_default());
     }
     Ok(())
 }

@@ -39,28 +39,32 @@ impl ClusterFile {
         let Some(image) = &self.image else {
             return match self.data.is_empty() {
                 true => Ok(()),
-                false => Err("`data` names folders of an `image`, which is missing".into()),
+                false => {
+                    Err("`data` lists directories inside a container image, but `image` is not set"
+                        .into())
+                }
             };
         };
         if image.trim().is_empty() {
             return Err("`image` is empty".into());
         }
         if self.program.is_some() {
-            return Err("`image` and `program` exclude each other: keep one of them".into());
+            return Err("`image` and `program` cannot be used together; remove one of them".into());
         }
         if self.init.is_some() {
-            return Err("`init` does not go with `image`: let `run` do its work".into());
+            return Err("`init` cannot be used with `image`; move its commands into `run`".into());
         }
         for folder in &self.data {
             let is_plain = |part| matches!(part, Component::RootDir | Component::Normal(_));
             let shown = folder.display();
             if !folder.is_absolute() || !folder.components().all(is_plain) {
                 return Err(format!(
-                    "`data`: `{shown}` is not a whole path, as `/var/lib/store` is"
+                    "`data`: `{shown}` must be an absolute path without `..`, such as \
+                     `/var/lib/store`"
                 ));
             }
             if for_data(folder).is_none() {
-                return Err(format!("`data`: `{shown}` cannot be a folder for data"));
+                return Err(format!("`data`: `{shown}` cannot be used as a data directory"));
             }
         }
         Ok(())
@@ -78,7 +82,7 @@ impl Settings {
         let unpacked = match program {
             Some(Program { path, version, .. }) => {
                 let unpacked = Unpacked::at(path)
-                    .with_context(|| format!("the image {version} is not in the cache any more"))?;
+                    .with_context(|| format!("the image {version} is no longer in the cache"))?;
                 let image = Image { name: version.clone(), ..unpacked.image };
                 Unpacked { image, ..unpacked }
             }
@@ -99,13 +103,18 @@ impl Settings {
             return Ok(None);
         } else {
             words::split(run).map_err(|letter| {
-                let what = format!("it has no shell, which `{letter}` in `run` needs");
-                (what, "write a program and its arguments only".to_owned())
+                let what = format!(
+                    "`run` contains `{letter}`, which needs a shell, but the image has no shell"
+                );
+                (what, "set `run` to a single program and its arguments".to_owned())
             })?
         };
         let Some(program) = words.program() else {
-            let what = "it has no entry point".to_owned();
-            return Err((what, "say what a node runs: `run = \"PROGRAM …\"`".into()));
+            let what = "the image has no entry point".to_owned();
+            return Err((
+                what,
+                "specify the command that starts a node: `run = \"PROGRAM …\"`".into(),
+            ));
         };
         let folders = match program.contains('/') {
             true => vec![config.folder.clone()],
@@ -116,10 +125,10 @@ impl Settings {
             return Ok(Some(words));
         }
         let hint = match run.trim().is_empty() {
-            true => "say what a node runs: `run = \"PROGRAM …\"`",
-            false => "correct the first word of `run`",
+            true => "specify the command that starts a node: `run = \"PROGRAM …\"`",
+            false => "correct the program name at the start of `run`",
         };
-        Err((format!("it has no program `{program}`"), hint.into()))
+        Err((format!("the image does not contain the program `{program}`"), hint.into()))
     }
 }
 

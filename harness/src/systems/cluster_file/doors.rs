@@ -124,7 +124,7 @@ impl Described {
                 Ok(())
             }
             Ok(Err(error)) => Err(format!("port {port}: {error}")),
-            Err(_) => Err(format!("port {port}: no connection in time")),
+            Err(_) => Err(format!("port {port}: the connection attempt timed out")),
         }
     }
 
@@ -150,7 +150,10 @@ impl Described {
             }
             if n_open == 0 && limit.is_over() {
                 let port = self.settings.cluster.port;
-                bail!("all nodes are ready, and none of them opens port {port} to clients");
+                bail!(
+                    "all nodes report that they are ready, but none accepts client connections on \
+                     port {port}"
+                );
             }
             tokio::time::sleep(PAUSE).await;
         }

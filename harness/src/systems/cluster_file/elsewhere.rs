@@ -31,8 +31,12 @@ impl ClusterFile {
         self.nodes
             .iter()
             .map(|said| {
-                let wrong =
-                    || format!("`nodes` has `{said}`: write `HOST:PORT`, such as `db1:5432`");
+                let wrong = || {
+                    format!(
+                        "invalid entry `{said}` in `nodes`: expected `HOST:PORT`, such as \
+                         `db1:5432`"
+                    )
+                };
                 // An address of IPv6 has colons of its own, and brackets around them.
                 let (host, port) = match said.rsplit_once(':') {
                     Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
@@ -46,7 +50,10 @@ impl ClusterFile {
                 }
                 let port = port.or(usual).filter(|port| *port != 0);
                 let port = port.ok_or_else(|| {
-                    format!("`nodes` has `{said}`, and nothing says its port: write `{host}:PORT`")
+                    format!(
+                        "the entry `{said}` in `nodes` has no port, and `port` is not set; write \
+                         `{host}:PORT`"
+                    )
                 })?;
                 Ok((host.trim_start_matches('[').trim_end_matches(']'), port))
             })
@@ -62,9 +69,12 @@ impl ClusterFile {
         hosts
             .map(|((host, port), said)| {
                 let found = (host, port).to_socket_addrs().map(Iterator::collect::<Vec<_>>);
-                let found = found.map_err(|error| format!("`{said}` of `nodes`: {error}"))?;
+                let found = found
+                    .map_err(|error| format!("cannot resolve `{said}` in `nodes`: {error}"))?;
                 let first = found.iter().find(|at| at.is_ipv4()).or(found.first());
-                let at = *first.ok_or_else(|| format!("`{said}` of `nodes` has no address"))?;
+                let at = *first.ok_or_else(|| {
+                    format!("`{said}` in `nodes` does not resolve to any address")
+                })?;
                 Ok(Place { said: said.clone(), host: host.to_owned(), at })
             })
             .collect()
@@ -96,10 +106,10 @@ mod tests {
         let expected = [("db1", 5432), ("10.0.0.7", 1), ("::1", 9), ("db2", 80)];
         assert_eq!(listed.hosts().unwrap(), expected);
         for (nodes, said) in [
-            ("'db1'", "nothing says its port"),
-            ("'db1:x'", "write `HOST:PORT`"),
-            ("'http://db1:80'", "write `HOST:PORT`"),
-            ("':80'", "write `HOST:PORT`"),
+            ("'db1'", "has no port"),
+            ("'db1:x'", "expected `HOST:PORT`"),
+            ("'http://db1:80'", "expected `HOST:PORT`"),
+            ("':80'", "expected `HOST:PORT`"),
         ] {
             let error = file(nodes, "").unwrap_err();
             assert!(error.contains(said), "{nodes}: {error}");

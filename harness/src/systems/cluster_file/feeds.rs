@@ -46,13 +46,14 @@ impl FeedPrograms {
             .stdout(Stdio::piped())
             .stderr(log.map_or_else(Stdio::null, Stdio::from))
             .process_group(0);
-        let mut child = command.spawn().map_err(|error| format!("cannot start it: {error}"))?;
+        let mut child =
+            command.spawn().map_err(|error| format!("cannot start the program: {error}"))?;
         let mut input = child.stdin.take().expect("its input was asked to be a pipe");
         let output = child.stdout.take().expect("its output was asked to be a pipe");
         let told = input.write_all(format!("{line}\n").as_bytes()).await;
         let output = BufReader::new(output).lines();
         let program = FeedProgram { child, _input: input, output };
-        told.map_err(|_| "it ended, or closed its standard input".to_owned())?;
+        told.map_err(|_| "the program exited, or closed its standard input".to_owned())?;
         Ok(program)
     }
 }

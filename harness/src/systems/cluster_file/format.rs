@@ -25,98 +25,110 @@ const PROTOCOL: &str = "1";
 /// The newest format of cluster files. A file may say it as `squall_cluster`.
 const FORMAT: u64 = 1;
 
-/// How a database is started and asked. Commands are shell lines.
+/// Describes how to start a database and how to send requests to it. All commands are run by a
+/// shell.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterFile {
-    /// What a node runs, at every start, in the foreground. With an image it may be left out: the
-    /// nodes then run the image's own entry point.
+    /// The command that starts a node. It runs on every start and must stay in the foreground.
+    /// Optional with `image`, where it defaults to the image's entry point.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub run: String,
-    /// The container image that the nodes run from: a name that `docker` or `podman` knows, an archive
-    /// of `docker save`, or an OCI folder.
+    /// The container image that the nodes run from: an image name known to `docker` or `podman`, an
+    /// archive from `docker save`, or an OCI directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// The folders of the image in which a node keeps its data, beside the volumes that the image
-    /// names.
+    /// Directories inside the image where a node stores its data, in addition to the volumes that
+    /// the image declares.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub data: Vec<PathBuf>,
-    /// The nodes of a cluster that runs already, in place of `run`: `db1:5432`.
+    /// Addresses of the nodes of an existing cluster, such as `db1:5432`. Use this instead of
+    /// `run`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
-    /// The program under test, which the commands call `$PROGRAM`. `--program` replaces it.
+    /// The program under test, available to commands as `$PROGRAM`. `--program` overrides this
+    /// field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<String>,
-    /// The port at which clients ask, and at which faults between clients and nodes strike.
+    /// The port on which nodes serve clients. Faults between clients and nodes apply to this port.
     #[serde(default, skip_serializing_if = "is_missing")]
     pub port: u16,
-    /// A program that reads operations and writes their outcomes, as lines of JSON.
+    /// The command that starts the client program, which reads operations and writes their outcomes
+    /// as JSON lines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<String>,
-    /// The requests of an HTTP store, in place of a client.
+    /// HTTP requests for reads and writes. Use this instead of `client` for a store with an HTTP
+    /// API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpTable>,
-    /// Runs once in the node's empty folder, before its first start.
+    /// A command that runs once in each node's empty directory, before the node first starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub init: Option<String>,
-    /// Runs once when all nodes are ready.
+    /// A command that runs once, when all nodes are ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub setup: Option<String>,
-    /// A URL that answers 200, or a command that ends with 0, once the node serves. If left out:
-    /// the port accepts connections.
+    /// The readiness check: a URL that returns status 200, or a command that exits with 0, once the
+    /// node serves requests. By default, a node is ready when its port accepts connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<String>,
-    /// The same forms: whether this node leads. If left out, no fault aims at a leader.
+    /// The leader check: a URL that returns status 200, or a command that exits with 0, if this
+    /// node is the leader. If omitted, faults cannot target the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// Lists the members, one a line, by name or address; asked of a leader. With `join` and
-    /// `leave`, faults can change the members.
+    /// A command, run against the leader, that prints the name or address of each member on its own
+    /// line. Together with `join` and `leave`, it enables membership faults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<String>,
-    /// Makes the node a member; `$LEADER` leads.
+    /// A command that adds the node to the cluster. `$LEADER` is the current leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join: Option<String>,
-    /// Takes the node out; `$LEADER` leads.
+    /// A command that removes the node from the cluster. `$LEADER` is the current leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leave: Option<String>,
-    /// How `$PEERS` names one node. If left out: `$IP`.
+    /// The format of each node's entry in `$PEERS`. Defaults to `$IP`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peers: Option<String>,
-    /// Whether the nodes and the clients get TLS certificates, in the folder `$TLS`.
+    /// Whether to issue TLS certificates to the nodes and clients. The certificates are in the
+    /// directory `$TLS`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tls: bool,
-    /// A command; the first line that it prints stands in the report.
+    /// A command that prints the database's version. The first line of its output appears in the
+    /// report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Kinds of faults that the store does not claim to survive: injected by name only.
+    /// The kinds of faults that the store does not claim to tolerate. Squall injects them only if
+    /// you request them by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disclaims: Vec<String>,
-    /// The guarantee that the judge holds the store to.
+    /// The consistency model that the checker verifies.
     #[serde(default)]
     pub promises: Promise,
-    /// After how long a lock runs out: `2s`. If left out: never.
+    /// How long a lock is held before it expires, such as `2s`. By default, locks never expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
-    /// How long a node that was killed takes from its start until it serves: `2s`. Faults leave as much
-    /// time between them.
+    /// How long a killed node takes to serve requests again after it is restarted, such as `2s`.
+    /// Squall leaves this much time between faults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub returns: Option<Span>,
-    /// How long it takes until another node leads and serves: `6s`. Faults last longer than that.
+    /// The failover time: how long it takes until another node is the leader and serves requests,
+    /// such as `6s`. Squall makes faults last longer than this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takes_over: Option<Span>,
-    /// Most operations per second that a cluster in `nodes` is asked. If left out: 100.
+    /// The maximum number of operations per second to send to an existing cluster listed in
+    /// `nodes`. Defaults to 100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<u32>,
-    /// What a run does where the command line does not say it.
+    /// Default values for options that are not given on the command line.
     #[serde(default, skip_serializing_if = "Usual::is_empty")]
     pub usual: Usual,
-    /// Lines of the nodes' logs that are looked for.
+    /// Patterns to search for in the nodes' logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<LogTable>,
-    /// Commands that are injected as faults, by the names of these.
+    /// Custom faults, by name. Each is injected by running commands.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub fault: BTreeMap<String, OwnFault>,
-    /// Published bugs of the database, which a broken promise names if they can explain it.
+    /// Published bugs of the database. When a run finds a violation, the report lists the bugs that
+    /// could explain it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub known: Vec<KnownBug>,
 }
@@ -126,31 +138,31 @@ fn is_missing(port: &u16) -> bool {
     *port == 0
 }
 
-/// Requests as they are written down: method and path, headers, an empty line, the body. `$KEY` and
-/// `$VALUE` stand for the key and the value.
+/// Templates of HTTP requests. Each has a method and a path, then headers, an empty line and the
+/// body. `$KEY` and `$VALUE` are replaced by the key and the value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HttpTable {
-    /// Asks for the value of a key.
+    /// The request that reads the value of a key.
     pub read: String,
-    /// Sets the value of a key.
+    /// The request that writes the value of a key.
     pub write: String,
-    /// Where the value stands in the JSON of an answer, as a JSON pointer. If left out: the body is
-    /// the value.
+    /// A JSON pointer to the value in the response. By default, the whole body is the value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
-    /// Statuses and texts of answers that say: this was not done, and never will be.
+    /// Status codes and response texts that mean that the operation definitely failed and will
+    /// never take effect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed: Vec<Refusal>,
 }
 
-/// An answer that says that nothing was done.
+/// A response that means that the operation definitely failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum Refusal {
-    /// Its status.
+    /// An HTTP status code.
     Status(u16),
-    /// Words in its body.
+    /// Text that the response body contains.
     Text(String),
 }
 
@@ -165,7 +177,10 @@ impl ClusterFile {
         // A file of a later format may have fields that this release does not know.
         let format = written.value().get("squall_cluster");
         if format.is_some_and(|format| format.as_u64() != Some(FORMAT)) {
-            return Err(format!("`squall_cluster` is not {FORMAT}, which this release reads"));
+            return Err(format!(
+                "unsupported format version in `squall_cluster`: this release reads only version \
+                 {FORMAT}"
+            ));
         }
         let written = written.without(&[SCHEMA, "squall_cluster"]).map_err(wrong)?;
         let file: ClusterFile = written.read().map_err(wrong)?;
@@ -180,10 +195,16 @@ impl ClusterFile {
     pub fn validate(&self) -> Result<(), String> {
         match (&self.client, &self.http) {
             (None, None) => {
-                return Err("there is neither `client` nor `[http]`: how do clients ask?".into());
+                return Err(
+                    "the cluster file has neither `client` nor `[http]`; add one of them to \
+                     specify how clients send requests"
+                        .into(),
+                );
             }
             (Some(_), Some(_)) => {
-                return Err("`client` and `[http]` exclude each other: keep one of them".into());
+                return Err(
+                    "`client` and `[http]` cannot be used together; remove one of them".into()
+                );
             }
             _ => {}
         }
@@ -197,18 +218,22 @@ impl ClusterFile {
         } else {
             if self.rate.is_some() {
                 return Err(
-                    "`rate` goes with `nodes`; say `--rate` where Squall starts the nodes".into()
+                    "`rate` applies only to an existing cluster listed in `nodes`; use `--rate` \
+                     when Squall starts the nodes"
+                        .into(),
                 );
             }
             if self.image.is_none() && self.run.trim().is_empty() {
                 return Err(
-                    "`run` is missing: what does a node run? A cluster that runs already has `nodes`"
+                    "`run` is missing; set it to the command that starts a node, or list the \
+                     nodes of an existing cluster in `nodes`"
                         .into(),
                 );
             }
             if self.port == 0 {
                 return Err(
-                    "`port` is 0 or missing: name the port at which the nodes serve clients".into(),
+                    "`port` is 0 or missing; set it to the port on which the nodes serve clients"
+                        .into(),
                 );
             }
         }
@@ -217,19 +242,26 @@ impl ClusterFile {
         if let Some(http) = &self.http {
             for (name, text) in [("read", &http.read), ("write", &http.write)] {
                 if !text.contains("$KEY") {
-                    return Err(format!("`http.{name}` does not say where `$KEY` stands"));
+                    return Err(format!("`http.{name}` must contain `$KEY`"));
                 }
             }
             if !http.write.contains("$VALUE") {
-                return Err("`http.write` does not say where `$VALUE` stands".into());
+                return Err("`http.write` must contain `$VALUE`".into());
             }
             if let Some(pointer) = http.value.as_ref().filter(|value| !value.starts_with('/')) {
-                return Err(format!("`http.value` is `{pointer}`: a JSON pointer begins with `/`"));
+                return Err(format!(
+                    "`http.value` is `{pointer}`, but must be a JSON pointer, which starts with \
+                     `/`"
+                ));
             }
         }
         let changes = [&self.members, &self.join, &self.leave].map(Option::is_some);
         if changes.contains(&true) && (changes.contains(&false) || self.leader.is_none()) {
-            return Err("`members`, `join` and `leave` need each other, and `leader`".into());
+            return Err(
+                "`members`, `join` and `leave` must be set together, and they also require \
+                 `leader`"
+                    .into(),
+            );
         }
         self.disclaims.iter().try_for_each(|kind| {
             fault_info(kind).map(|_| ()).map_err(|why| format!("`disclaims`: {why}"))
@@ -250,11 +282,12 @@ impl ClusterFile {
         ];
         if let Some((field, _)) = started.iter().find(|(_, is_said)| *is_said) {
             return Err(format!(
-                "`{field}` and `nodes` exclude each other: Squall does not start a cluster that runs already"
+                "`{field}` cannot be used with `nodes`, because `nodes` lists an existing cluster \
+                 that Squall does not start"
             ));
         }
         if self.rate == Some(0) {
-            return Err("`rate` is 0: a run asks at least once a second".into());
+            return Err("`rate` is 0, but must be at least 1 operation per second".into());
         }
         self.hosts().map(drop)
     }
@@ -432,7 +465,10 @@ mod tests {
         assert_eq!(file("squall_cluster = 1"), file(""));
         file("squall_cluster = 1").unwrap();
         let later = file("squall_cluster = 2\nunheard_of = 7").unwrap_err();
-        assert_eq!(later, "`squall_cluster` is not 1, which this release reads");
+        assert_eq!(
+            later,
+            "unsupported format version in `squall_cluster`: this release reads only version 1"
+        );
     }
 
     #[test]
@@ -447,12 +483,12 @@ mod tests {
         );
         for (from, to, said) in [
             ("[http]", "redy = 'x'\n[http]", "did you mean `ready`?"),
-            ("GET /$KEY", "GET /", "where `$KEY` stands"),
-            ("$VALUE", "17", "where `$VALUE` stands"),
+            ("GET /$KEY", "GET /", "must contain `$KEY`"),
+            ("$VALUE", "17", "must contain `$VALUE`"),
             ("8080", "0", "`port` is 0"),
             ("8080", "80800", "line 1, column 8"),
-            ("[http]", "client = 'x'\n[http]", "exclude each other"),
-            ("[http]", "join = 'x'\n[http]", "need each other, and `leader`"),
+            ("[http]", "client = 'x'\n[http]", "cannot be used together"),
+            ("[http]", "join = 'x'\n[http]", "set together, and they also require `leader`"),
             ("[http]", "disclaims = ['sleep']\n[http]", "unknown fault `sleep`"),
             ("[http]", "promises = 'magic'\n[http]", "`magic`"),
         ] {

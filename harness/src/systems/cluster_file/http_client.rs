@@ -48,7 +48,11 @@ impl Template {
         let (head, body) = text.split_once("\n\n").unwrap_or((text.trim_end(), ""));
         let mut lines = head.lines();
         let first = lines.next().unwrap_or_default();
-        let wrong = || format!("`{first}`: write a method and a path, such as `GET /$KEY`");
+        let wrong = || {
+            format!(
+                "invalid request line `{first}`: expected a method and a path, such as `GET /$KEY`"
+            )
+        };
         let (method, path) = first.trim().split_once(' ').ok_or_else(wrong)?;
         let method = method.parse().map_err(|_| wrong())?;
         let path = path.trim();
@@ -59,7 +63,7 @@ impl Template {
             .map(|line| {
                 let (name, value) = line
                     .split_once(':')
-                    .ok_or_else(|| format!("`{line}`: a header has a name, a colon and a value"))?;
+                    .ok_or_else(|| format!("invalid header `{line}`: expected `Name: value`"))?;
                 Ok((name.trim().to_owned(), value.trim().to_owned()))
             })
             .collect::<Result<_, String>>()?;
@@ -70,7 +74,7 @@ impl Template {
     fn encode(&self, connection: &mut Connection, variables: &Variables) -> Result<(), String> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
-            let wrong = || format!("the header `{name}: {value}` cannot be sent");
+            let wrong = || format!("`{name}: {value}` is not a valid HTTP header");
             let name: hyper::header::HeaderName = name.parse().map_err(|_| wrong())?;
             headers.insert(name, variables.fill(value).parse().map_err(|_| wrong())?);
         }
@@ -148,7 +152,10 @@ impl Requests {
             (None, None) => return Ok(bare(text.trim())),
             (None, Some(json)) => json.clone(),
             (Some(_), None) => {
-                return Err(ErrorNote::new("malformed-reply", format!("not JSON: {text}")));
+                return Err(ErrorNote::new(
+                    "malformed-reply",
+                    format!("the response is not JSON: {text}"),
+                ));
             }
             (Some(pointer), Some(json)) => json.pointer(pointer).cloned().unwrap_or(Value::Null),
         };
@@ -228,7 +235,8 @@ impl StoreClient for HttpClient {
                     (&self.requests.write, variables.with("VALUE", value.to_string()))
                 }
                 _ => {
-                    let what = format!("`[http]` has no request for {}", operation.f.name());
+                    let what =
+                        format!("`[http]` does not support the operation {}", operation.f.name());
                     return Err(ErrorNote::new("unsupported", what));
                 }
             };
@@ -247,7 +255,9 @@ impl StoreClient for HttpClient {
                 return (Outcome::Failed(note), Vec::new());
             };
             let outcome = match tokio::time::timeout(deadline, connection.exchange()).await {
-                Err(_) => Outcome::Unknown(ErrorNote::new("timeout", "no reply in time")),
+                Err(_) => {
+                    Outcome::Unknown(ErrorNote::new("timeout", "timed out waiting for a response"))
+                }
                 Ok(Ok(response)) => {
                     self.placed(self.requests.conclude(operation, &response), &response)
                 }

@@ -124,7 +124,8 @@ impl Described {
         {
             if limit.is_over() {
                 bail!(
-                    "`leader` does not end within {} s on any node: make it faster, or leave it out",
+                    "the `leader` check did not finish within {} s on any node; make it faster, \
+                     or remove `leader` from the cluster file",
                     LEADER_BOUND.as_secs()
                 );
             }

@@ -15,18 +15,20 @@ const GROUP: &str = "group";
 /// Words with which nodes tell of a trial election, which makes no leader.
 const TRIALS: &str = r"(?i)pre-?\s?(vote|candidate|election|campaign)";
 
-/// What is looked for in the nodes' output.
+/// Patterns to search for in the nodes' logs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LogTable {
-    /// Regular expressions of lines that no node may log.
+    /// Regular expressions for lines that must never appear in a node's log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub never: Vec<Expression>,
-    /// The line with which a node says that it leads: `became leader at term (?<term>\d+)`. A store with
-    /// several groups has `(?<group>…)`, too.
+    /// A regular expression for the line that a node logs when it becomes the leader, such as
+    /// `became leader at term (?<term>\d+)`. For a store with several consensus groups, also
+    /// capture `(?<group>…)`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<LeaderExpression>,
-    /// Whether two leaders of one term are a violation, and not only noted.
+    /// Whether two leaders in the same term count as a violation. Otherwise, the report only
+    /// mentions them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leader_decides: bool,
 }
@@ -35,7 +37,11 @@ impl LogTable {
     /// Checks what the types cannot.
     pub(super) fn validate(&self) -> Result<(), String> {
         if self.leader_decides && self.leader.is_none() {
-            return Err("`log.leader_decides` needs `leader`, which says who leads".into());
+            return Err(
+                "`log.leader_decides` requires `log.leader`, the pattern of the line that a node \
+                 logs when it becomes leader"
+                    .into(),
+            );
         }
         Ok(())
     }
@@ -67,7 +73,7 @@ impl TryFrom<String> for Expression {
     fn try_from(text: String) -> Result<Expression, String> {
         let is_empty = compile(&text)?.is_match(b"");
         if is_empty {
-            return Err(format!("\"{text}\" matches every line"));
+            return Err(format!("the pattern \"{text}\" matches every line"));
         }
         Ok(Expression(text))
     }
@@ -92,12 +98,14 @@ impl TryFrom<String> for LeaderExpression {
         let names: BTreeSet<&str> = expression.capture_names().flatten().collect();
         if !names.contains(TERM) {
             return Err(format!(
-                "\"{text}\" does not say where the term stands: name it, as in (?<term>\\d+)"
+                "the pattern \"{text}\" does not capture the term; add a named group such as \
+                 (?<term>\\d+)"
             ));
         }
         if let Some(other) = names.iter().find(|name| ![TERM, GROUP].contains(name)) {
             return Err(format!(
-                "\"{text}\" names \"{other}\"; the names are \"{TERM}\" and \"{GROUP}\""
+                "the pattern \"{text}\" has the unknown capture group \"{other}\"; only \
+                 \"{TERM}\" and \"{GROUP}\" are allowed"
             ));
         }
         Ok(LeaderExpression(text))
@@ -185,11 +193,14 @@ mod tests {
     fn a_bad_expression_is_refused_with_its_place() {
         for (table, said) in [
             ("never = ['a', '(b']", "line 5, column 15: \"(b\": unclosed group"),
-            ("never = ['a', '']", "line 5, column 15: \"\" matches every line"),
-            ("leader = 'leads'", "line 5, column 10: \"leads\" does not say where the term stands"),
-            (r"leader = '(?<term>\d+) (?<node>.)'", "names \"node\""),
+            ("never = ['a', '']", "line 5, column 15: the pattern \"\" matches every line"),
+            (
+                "leader = 'leads'",
+                "line 5, column 10: the pattern \"leads\" does not capture the term",
+            ),
+            (r"leader = '(?<term>\d+) (?<node>.)'", "unknown capture group \"node\""),
             (r"leader = '(?=x)(?<term>\d+)'", "look-around"),
-            ("leader_decides = true", "needs `leader`"),
+            ("leader_decides = true", "requires `log.leader`"),
             ("nevr = []", "did you mean `never`?"),
         ] {
             let error = file(table).expect_err("this is a mistake");

@@ -90,14 +90,18 @@ impl Described {
                 self.newcomers.change(|all| all.retain(|it| *it != node.id && *it != address));
                 Asked::Done
             }
-            Ok(status) => Asked::NotYet(format!("{} does not serve yet: {}", node.id, status.said)),
+            Ok(status) => {
+                Asked::NotYet(format!("{} is not serving requests yet: {}", node.id, status.said))
+            }
             Err(error) => Asked::NotYet(format!("{error:#}")),
         }
     }
 
     async fn tell(&self, leader: &Member, node: &Member, command: Option<&str>) -> Asked {
         let Some(command) = command else {
-            return Asked::Refused("the cluster file has no command for it".into());
+            return Asked::Refused(
+                "the cluster file has no command for this membership change".into(),
+            );
         };
         let variables = self.of_node(node).with("LEADER", leader.id.clone());
         let place = (&*self.path, &*self.settings.files);

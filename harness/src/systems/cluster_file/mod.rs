@@ -313,13 +313,13 @@ impl System for Described {
     fn try_more<'a>(&'a self, members: &'a [Member], work: &'a ClientWork) -> Ask<'a, Result<()>> {
         Box::pin(async move {
             let tried = tokio::time::timeout(TRIALS_BOUND, trial::once(self, members, work)).await;
-            tried.unwrap_or_else(|_| Err(anyhow!("it took longer than 2 s")))?;
+            tried.unwrap_or_else(|_| Err(anyhow!("the smoke test took longer than 2 s")))?;
             let Some(first) = members.first().filter(|_| self.requests.is_none()) else {
                 return Ok(());
             };
             // One may have been lost in the trial.
             let stocked = self.programs(first).stock(members, work.clients as usize + 1).await;
-            stocked.map_err(|error| anyhow!("the client program: {error}"))
+            stocked.map_err(|error| anyhow!("the client program failed: {error}"))
         })
     }
 
@@ -349,7 +349,7 @@ impl System for Described {
             let stock = programs.stock(members, work.clients as usize);
             let (tried, stocked) = tokio::join!(trial, stock);
             tried?;
-            stocked.map_err(|error| anyhow!("the client program: {error}"))?;
+            stocked.map_err(|error| anyhow!("the client program failed: {error}"))?;
             self.hear_of_leaders().await
         })
     }

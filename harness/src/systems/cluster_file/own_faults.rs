@@ -29,17 +29,19 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Variables that stand for one node: commands without any hit the cluster as a whole.
 const OF_A_NODE: [&str; 5] = ["NODE", "ID", "IP", "HOST", "PORT"];
 
-/// Commands that are injected as a fault.
+/// A custom fault that is injected by running commands.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OwnFault {
-    /// Begins the fault.
+    /// The command that starts the fault.
     pub start: String,
-    /// Ends it, also if it never began. If left out, the fault ends by itself.
+    /// The command that heals the fault. It must also work if the fault never started. If omitted,
+    /// the fault is assumed to end on its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<String>,
-    /// Ends with 0 as long as all is well: it shows whether the fault took effect, and whether it is
-    /// over. If left out, the other two are believed.
+    /// A health check that exits with 0 while the fault is not in effect. Squall uses it to verify
+    /// that the fault took effect and that it was healed. If omitted, Squall trusts the exit status
+    /// of `start` and `end`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<String>,
 }
@@ -67,13 +69,16 @@ impl ClusterFile {
         for (name, fault) in &self.fault {
             let is_odd = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
             if name.is_empty() || name.contains(is_odd) {
-                return Err(format!("`fault.{name}`: a name has letters, digits and `-`"));
+                return Err(format!(
+                    "`fault.{name}`: a fault name may contain only letters, digits and `-`"
+                ));
             }
             let is_taken = squall_nemeses::FAULTS.iter().any(|info| info.name == name)
                 || ["all", "none", "swarm", "command"].contains(&name.as_str());
             if is_taken {
                 return Err(format!(
-                    "`fault.{name}`: Squall has a fault of this name; use another"
+                    "`fault.{name}`: this name is reserved for a built-in fault; choose another \
+                     name"
                 ));
             }
             if fault.lines().any(|line| line.trim().is_empty()) {
@@ -123,7 +128,7 @@ impl OwnFaults {
     }
 
     async fn done(&self, name: &str, node: &str, step: Step) -> Result<String, String> {
-        let fault = self.faults.get(name).ok_or("the cluster file does not define it")?;
+        let fault = self.faults.get(name).ok_or("the cluster file does not define this fault")?;
         let (field, line) = match step {
             Step::Begin => ("start", Some(&fault.start)),
             Step::End => ("end", fault.end.as_ref()),
@@ -134,7 +139,9 @@ impl OwnFaults {
             let ran = asker::act(line, variables, places, COMMAND_BOUND + self.allowance).await;
             ran.map_err(|why| format!("`{field}` of `fault.{name}`: {why}"))?;
         }
-        let Some(check) = &fault.check else { return Ok(format!("`{field}` ended with 0")) };
+        let Some(check) = &fault.check else {
+            return Ok(format!("the `{field}` command exited with status 0"));
+        };
         let (wanted, bound) = match step {
             Step::Begin => (false, SHOWS_WITHIN),
             Step::End => (true, OVER_WITHIN + self.allowance),
@@ -143,17 +150,18 @@ impl OwnFaults {
         loop {
             let looked = asker::run(check, variables, places, CHECK_BOUND).await.map(drop);
             match looked {
-                Ok(()) if wanted => return Ok("`check` finds all well again".into()),
+                Ok(()) if wanted => return Ok("the `check` command succeeds again".into()),
                 Err(why) if !wanted => return Ok(format!("`check`: {why}")),
                 Ok(()) if began.elapsed() > bound => {
                     let seconds = bound.as_secs();
                     return Err(format!(
-                        "`check` of `fault.{name}` still finds all well after {seconds} s"
+                        "`check` of `fault.{name}` still succeeds after {seconds} s, so the fault \
+                         did not take effect"
                     ));
                 }
                 Err(why) if began.elapsed() > bound => {
                     return Err(format!(
-                        "`check` of `fault.{name}` after {} s: {why}",
+                        "`check` of `fault.{name}` still fails {} s after the fault ended: {why}",
                         bound.as_secs()
                     ));
                 }
@@ -193,8 +201,8 @@ mod tests {
     #[test]
     fn a_name_that_is_taken_or_odd_is_refused() {
         for (name, said) in [
-            ("kill", "of this name"),
-            ("swarm", "of this name"),
+            ("kill", "name is reserved"),
+            ("swarm", "name is reserved"),
             ("'a b'", "letters, digits and `-`"),
         ] {
             let error = file(&format!("[fault.{name}]\nstart = 'x'\n")).unwrap_err();

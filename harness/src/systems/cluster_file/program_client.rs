@@ -39,7 +39,7 @@ const UNWRITTEN: &str = "squall-unwritten";
 pub(crate) const CUT_SHORT: &str = "the client program did not answer in time";
 
 /// What is said of a program that does not start in time, which may be the machine's fault.
-pub(super) const SILENT: &str = "it did not answer its first line in time";
+pub(super) const SILENT: &str = "timed out waiting for the response to the first request";
 
 /// How much later than the operation's time limit an answer may come.
 const LATE: Duration = Duration::from_millis(100);
@@ -164,7 +164,7 @@ impl Programs {
                 _ => error,
             }),
             Some(Ok(Answer::Ok(value))) if self.first.is_none() && !is_nothing(&value) => {
-                Err(format!("a key that nobody writes holds {value}"))
+                Err(format!("a read of a key that is never written returned {value}"))
             }
             // A node that is cut off refuses; its client is not to blame.
             Some(Ok(_)) => Ok(process),
@@ -192,7 +192,8 @@ impl Programs {
             .stdout(Stdio::piped())
             .stderr(log.map_or_else(Stdio::null, Stdio::from))
             .process_group(0);
-        let mut child = command.spawn().map_err(|error| format!("cannot start it: {error}"))?;
+        let mut child =
+            command.spawn().map_err(|error| format!("cannot start the program: {error}"))?;
         let input = child.stdin.take().expect("its input was asked to be a pipe");
         let output = child.stdout.take().expect("its output was asked to be a pipe");
         let output = BufReader::new(output).lines();
@@ -238,16 +239,19 @@ impl Process {
         let early = tokio::time::timeout(Duration::ZERO, self.output.next_line()).await;
         if let Ok(Ok(Some(early))) = early {
             let early: String = early.chars().take(80).collect();
-            return Err(format!("it answered line {} more than once: `{early}`", self.answered));
+            return Err(format!(
+                "the program responded to request {} more than once: `{early}`",
+                self.answered
+            ));
         }
         let closed = || "it ended, or closed its standard input".to_owned();
         let input = self.input.as_mut().ok_or_else(closed)?;
         input.write_all(format!("{line}\n").as_bytes()).await.map_err(|_| closed())?;
         let said = self.output.next_line().await.map_err(|error| error.to_string())?;
-        let said = said.ok_or_else(|| "it ended without an answer".to_owned())?;
+        let said = said.ok_or_else(|| "it ended without sending a response".to_owned())?;
         self.answered += 1;
-        let (answer, stays) =
-            Answer::parse(&said).map_err(|error| format!("line {}: {error}", self.answered))?;
+        let (answer, stays) = Answer::parse(&said)
+            .map_err(|error| format!("output line {}: {error}", self.answered))?;
         self.stays = stays;
         Ok(answer)
     }
@@ -263,7 +267,9 @@ impl Process {
         let limit = Patience::with(BUFFER_BOUND, self.child.id());
         match within(&limit, self.output.next_line()).await {
             Some(Ok(Some(_))) => {
-                "it answered only when its input was closed: flush after each line".into()
+                "the program responded only after its standard input was closed; flush standard \
+                 output after each line"
+                    .into()
             }
             _ => SILENT.into(),
         }
@@ -316,7 +322,7 @@ impl ProgramClient {
         deadline: Duration,
     ) -> Result<Answer, ErrorNote> {
         let Worker::Ready(process) = &mut self.worker else {
-            return Ok(Answer::Failed("the client program does not run".into()));
+            return Ok(Answer::Failed("the client program is not running".into()));
         };
         match tokio::time::timeout(deadline + LATE, process.ask(question)).await {
             Ok(Ok(answer)) => Ok(answer),
@@ -433,9 +439,10 @@ fn concluded(operation: &Operation, answer: Answer) -> Outcome {
         Answer::Differs(value) if operation.f == Function::Cas => {
             Outcome::Failed(ErrorNote::mismatch(seen_in(&value)))
         }
-        Answer::Differs(_) => {
-            Outcome::Unknown(ErrorNote::new("client", "`differs` answers a `cas` only"))
-        }
+        Answer::Differs(_) => Outcome::Unknown(ErrorNote::new(
+            "client",
+            "the response `differs` is valid only for a `cas` operation",
+        )),
         Answer::Failed(why) => Outcome::Failed(ErrorNote::new(REFUSED, why)),
         Answer::Unknown(why) => Outcome::Unknown(ErrorNote::new("unknown", why)),
     }

@@ -69,7 +69,7 @@ impl TryFrom<Said> for Promise {
             Said::Each(each) => each,
         };
         if each.is_empty() {
-            return Err("`promises` names no workload".into());
+            return Err("the `promises` table is empty; list at least one workload".into());
         }
         for (workload, word) in &each {
             if workload == FEED {
@@ -78,13 +78,13 @@ impl TryFrom<Said> for Promise {
             }
             let words = words_of(workload).ok_or_else(|| {
                 let all: Vec<&str> = workloads().chain([FEED]).collect();
-                format!("`promises.{workload}`: unknown workload; choose of {}", all.join(", "))
+                format!("`promises.{workload}`: unknown workload; choose one of {}", all.join(", "))
             })?;
             let is_level = words.contains(&LEVELS[0])
                 && matches!(Promise::try_from(word.clone()), Ok(Promise::Isolated(_)));
             if !is_level && !words.contains(&word.as_str()) {
                 return Err(format!(
-                    "`promises.{workload}` is `{word}`: choose {}",
+                    "`promises.{workload}` has the invalid value `{word}`; choose one of {}",
                     words.join(", ")
                 ));
             }
@@ -108,7 +108,8 @@ fn check_feeds(words: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "`promises.{FEED}` is `{words}`: choose {EXACTLY_ONCE}, or any of {} with spaces between them",
+        "`promises.{FEED}` has the invalid value `{words}`; use {EXACTLY_ONCE}, or a \
+         space-separated list of any of {}",
         FEEDS.join(", ")
     ))
 }
@@ -223,8 +224,9 @@ impl TryFrom<String> for Promise {
             return Ok(Promise::Isolated(word));
         }
         Err(format!(
-            "`promises` is `{word}`, which is not a level: choose {LINEARIZABLE}, {}; `session-` or `strong-` may stand before a level of transactions; queues \
-             and sets promise {}, and feeds may be {}",
+            "`promises` is `{word}`, which is not a known consistency model; choose one of \
+             {LINEARIZABLE}, {}; an isolation level may have the prefix `session-` or `strong-`; \
+             for queues and sets, choose one of {}; for feeds, use {}",
             LEVELS.join(", "),
             OBJECTS.map(|(word, ..)| word).join(", "),
             FEEDS.join(", ")
@@ -336,10 +338,10 @@ mod tests {
         let made = ["register", "set", "list-append", "lock"].map(|name| promise.is_made_of(name));
         assert_eq!(made, [true, false, true, false]);
         for (wrong, said) in [
-            ("que = 'in-order'", "unknown workload; choose of register, counter"),
-            ("queue = 'si'", "choose exactly-once, at-least-once, in-order, nothing"),
-            ("bank = 'durable'", "`promises.bank` is `durable`"),
-            ("", "names no workload"),
+            ("que = 'in-order'", "unknown workload; choose one of register, counter"),
+            ("queue = 'si'", "choose one of exactly-once, at-least-once, in-order, nothing"),
+            ("bank = 'durable'", "`promises.bank` has the invalid value `durable`"),
+            ("", "list at least one workload"),
         ] {
             let error = read(wrong).unwrap_err();
             assert!(error.contains(said), "{error}");

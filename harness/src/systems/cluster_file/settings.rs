@@ -43,19 +43,19 @@ const SETTLES_IN_MS: u64 = 3_000;
 /// how many it may be.
 const RATE_USUAL: u32 = 100;
 
-/// A database that a cluster file describes, as it stands in a plan.
+/// The settings of a database that is described by a cluster file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
-    /// The file's name without its ending.
+    /// The name of the cluster file, without its extension.
     pub name: String,
-    /// Members of the cluster.
+    /// Number of nodes in the cluster.
     pub nodes: u32,
-    /// The folder of the cluster file: `$FILES`.
+    /// The directory of the cluster file, available to commands as `$FILES`.
     pub files: PathBuf,
-    /// What the file says.
+    /// The contents of the cluster file.
     pub cluster: ClusterFile,
-    /// The SHA-256 of each program and script that its commands name.
+    /// The SHA-256 hash of each program and script that the cluster file's commands refer to.
     #[serde(default)]
     pub programs: std::collections::BTreeMap<PathBuf, String>,
 }
@@ -149,7 +149,9 @@ impl SystemSettings for Settings {
     fn transactions(&self) -> Result<(), String> {
         match self.cluster.http {
             Some(_) => {
-                Err("a request over HTTP cannot hold one, so name a `client` program".into())
+                Err("`[http]` requests cannot express a transaction; set `client` to a client \
+                     program instead"
+                    .into())
             }
             None => Ok(()),
         }
@@ -158,7 +160,8 @@ impl SystemSettings for Settings {
     fn queues_and_locks(&self) -> Result<(), String> {
         match self.cluster.http {
             Some(_) => {
-                Err("requests over HTTP have reads and writes only, so name a `client` program"
+                Err("`[http]` supports only reads and writes; set `client` to a client program \
+                     instead"
                     .into())
             }
             None => Ok(()),
@@ -205,7 +208,10 @@ impl SystemSettings for Settings {
 
     fn validate(&self) -> Result<(), String> {
         if !(1..=100).contains(&self.nodes) {
-            return Err(format!("--nodes {}: a cluster has 1 to 100 nodes", self.nodes));
+            return Err(format!(
+                "--nodes {}: the number of nodes must be between 1 and 100",
+                self.nodes
+            ));
         }
         self.cluster.validate()
     }
@@ -232,7 +238,7 @@ impl SystemSettings for Settings {
 
     fn disclaims_kind(&self, fault: &FaultInfo) -> Option<String> {
         let is_listed = self.cluster.disclaims.iter().any(|kind| kind == fault.name);
-        is_listed.then(|| "the cluster file lists it under `disclaims`".into())
+        is_listed.then(|| "the cluster file lists this fault under `disclaims`".into())
     }
 
     fn usual_bind(&self) -> Bind {
@@ -277,7 +283,8 @@ impl SystemSettings for Settings {
         let line = if self.is_elsewhere() { self.cluster.client.as_ref() } else { None };
         let line = line.unwrap_or(&self.cluster.run);
         let first = programs_of(line, &self.files, find_program).into_iter().next();
-        let path = first.context("the cluster file names no program of its own")?;
+        let path = first
+            .context("cannot identify the program under test from the cluster file's commands")?;
         Ok((path, String::new()))
     }
 
@@ -349,20 +356,23 @@ impl Settings {
     fn described(&self, program: Option<&Program>) -> Result<Described> {
         if !self.files.is_dir() {
             return Err(anyhow!(
-                "the folder of the cluster file is missing: {}; run the file itself: `squall run FILE.toml`",
+                "the cluster file's directory {} does not exist; run the cluster file directly \
+                 with `squall run FILE.toml`",
                 self.files.display()
             ));
         }
         let is_elsewhere = self.cluster.is_elsewhere();
         if is_scratch(&self.files) && !is_elsewhere {
             return Err(anyhow!(
-                "the cluster file lies in {}, which is scratch space for the nodes: put it into a folder of its own",
+                "the cluster file is directly in {}, which the nodes use as private scratch \
+                 space; move the file into a directory of its own",
                 self.files.display()
             ));
         }
         if self.cluster.tls && find_program(OPENSSL).is_none() {
             return Err(anyhow!(
-                "`tls = true` needs the program `openssl`, which is missing here: apt-get install openssl"
+                "`tls = true` needs `openssl`, which was not found; install it with `apt-get \
+                 install openssl`"
             ));
         }
         let path = std::env::var("PATH").unwrap_or_default();

@@ -27,7 +27,7 @@ impl TryFrom<String> for Span {
 
     fn try_from(text: String) -> Result<Span, String> {
         match parse_time_ms(&text) {
-            Ok(ms) if ms > MS_MAX => Err(format!("`{text}` is longer than 10 minutes")),
+            Ok(ms) if ms > MS_MAX => Err(format!("`{text}` exceeds the maximum of 10 minutes")),
             Ok(ms) => Ok(Span(ms)),
             Err(why) => Err(format!("`{text}`: {why}")),
         }
@@ -63,7 +63,7 @@ mod tests {
         assert_eq!(span("6s").map(Span::as_ms), Ok(6_000));
         assert_eq!(span("1500ms").map(String::from), Ok("1500ms".to_owned()));
         assert_eq!(span("2m").map(String::from), Ok("120s".to_owned()));
-        assert!(span("2h").unwrap_err().contains("longer than"));
+        assert!(span("2h").unwrap_err().contains("exceeds the maximum"));
         assert!(span("soon").unwrap_err().starts_with("`soon`: "));
     }
 }

@@ -73,13 +73,15 @@ impl Settings {
             Some(_) if is_image => return Ok(()),
             Some(_) => {
                 return Err(format!(
-                    "the nodes run from an image, and {} is not one: name an image, as `mystore:dev` or a file of `docker save`",
+                    "the nodes run from a container image, but {} is not an image; specify an \
+                     image name such as `mystore:dev`, or an archive from `docker save`",
                     program.display()
                 ));
             }
             None if is_image => {
                 return Err(format!(
-                    "{}.toml does not run its nodes from an image; write `image = \"…\"` to it",
+                    "{}.toml does not run its nodes from a container image; add `image = \"…\"` \
+                     to that file",
                     self.name
                 ));
             }
@@ -104,7 +106,8 @@ impl Settings {
             _ => format!("$PROGRAM{}", &run[place.end..]),
         };
         Err(format!(
-            "the nodes would not run {shown}, as `run` in {}.toml does not name it; write `run = \"{}\"`",
+            "the nodes would not run {shown}, because `run` in {}.toml does not refer to that \
+             program; write `run = \"{}\"`",
             self.name,
             rest.trim_end().replace('\\', "\\\\").replace('"', "\\\"")
         ))
@@ -127,7 +130,9 @@ impl Settings {
         let Some(named) = &self.cluster.program else {
             let line = &self.cluster.run;
             return if names_variable(line) && !line.contains("${PROGRAM:") {
-                Err("`run` uses `$PROGRAM`, and no program is named: add `--program PATH`, or `program = \"PATH\"` to the file".into())
+                Err("`run` uses `$PROGRAM`, but no program is specified; pass `--program PATH`, \
+                     or add `program = \"PATH\"` to the cluster file"
+                    .into())
             } else {
                 Ok(None)
             };
@@ -136,7 +141,7 @@ impl Settings {
         let found = if beside.is_file() { Some(beside) } else { find_program(named) };
         found.map(Some).ok_or_else(|| {
             format!(
-                "`program` is `{named}`, which is neither in {} nor in PATH",
+                "`program` is `{named}`, which was not found in {} or in PATH",
                 self.files.display()
             )
         })

@@ -96,14 +96,17 @@ pub(super) fn concluded(transaction: &Transaction, answer: Answer) -> Ended {
             Some(seen) => return (Outcome::Ok(Seen::Nothing), seen),
             None => Outcome::Unknown(ErrorNote::new(
                 "client",
-                format!("`ok` does not repeat the steps of the transaction: {value}"),
+                format!(
+                    "the `ok` response must repeat the steps of the transaction, but was: {value}"
+                ),
             )),
         },
         Answer::Failed(why) => Outcome::Failed(ErrorNote::new(super::REFUSED, why)),
         Answer::Unknown(why) => Outcome::Unknown(ErrorNote::new("unknown", why)),
-        Answer::Differs(_) => {
-            Outcome::Unknown(ErrorNote::new("client", "`differs` answers a `cas` only"))
-        }
+        Answer::Differs(_) => Outcome::Unknown(ErrorNote::new(
+            "client",
+            "the response `differs` is valid only for a `cas` operation",
+        )),
     };
     (outcome, Vec::new())
 }

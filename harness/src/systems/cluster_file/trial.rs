@@ -42,7 +42,10 @@ pub(super) async fn of(system: &Described, members: &[Member], work: &ClientWork
     };
     match does_instead(system, members).await {
         Some(kind) => {
-            bail!("{error:#}; but the client does transactions: add `--workload {}`", kind.name())
+            bail!(
+                "{error:#}; the client program does support transactions, so add `--workload {}`",
+                kind.name()
+            )
         }
         None => Err(error),
     }
@@ -223,16 +226,16 @@ async fn ask(
                 return Ok(times);
             }
             Outcome::Ok(found) => {
-                said = format!("{} answers {found:?} to `{request}`", member.id);
+                said = format!("{} returned {found:?} for `{request}`", member.id);
             }
             Outcome::Failed(note) | Outcome::Unknown(note) => {
-                said = format!("{} to `{request}`: {note}", member.id);
+                said = format!("the request `{request}` to {} did not succeed: {note}", member.id);
                 if note.kind == "unsupported" {
-                    bail!("a trial before the load failed: {said}");
+                    bail!("the smoke test before the workload failed: {said}");
                 }
                 // No other node makes a better program of it.
                 if note.kind == "client" && note.message != SILENT {
-                    bail!("the client program: {}", note.message);
+                    bail!("the client program failed: {}", note.message);
                 }
             }
         }
@@ -242,8 +245,8 @@ async fn ask(
         tokio::time::sleep(PAUSE).await;
     }
     match seen.first() {
-        Some(seen) => bail!("a trial before the load failed: {said}, and {seen:?} was expected"),
-        None => bail!("a trial before the load failed: {said}"),
+        Some(seen) => bail!("the smoke test before the workload failed: {said}; expected {seen:?}"),
+        None => bail!("the smoke test before the workload failed: {said}"),
     }
 }
 

@@ -3,21 +3,21 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a run does where the command line does not say it.
+/// Default values for options that are not given on the command line.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Usual {
-    /// As `--nodes`.
+    /// The default for `--nodes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<u32>,
-    /// As `--workload`.
+    /// The default for `--workload`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workload: Option<String>,
-    /// As `--faults`.
+    /// The default for `--faults`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub faults: Option<String>,
-    /// As `--flush-after-setup`.
+    /// The default for `--flush-after-setup`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub flush_after_setup: bool,
 }
@@ -30,7 +30,7 @@ impl Usual {
     /// Checks the number. Whoever draws a plan knows the names.
     pub(super) fn validate(&self) -> Result<(), String> {
         match self.nodes {
-            Some(0) => Err("`usual.nodes` is 0: a cluster has at least one node".into()),
+            Some(0) => Err("`usual.nodes` is 0, but a cluster needs at least one node".into()),
             _ => Ok(()),
         }
     }

@@ -55,7 +55,10 @@ impl StoreClient for EtcdClient {
             let serializable = self.serializable;
             let connection = self.connect(deadline).await?;
             let (path, json) = request(operation, serializable).ok_or_else(|| {
-                ErrorNote::new("unsupported", format!("etcd has no {:?}", operation.f))
+                ErrorNote::new(
+                    "unsupported",
+                    format!("the etcd client does not support the operation {:?}", operation.f),
+                )
             })?;
             connection.encode_post(path, &json);
             Ok(())
@@ -140,7 +143,7 @@ pub(super) fn failure(reply: Result<Response, HttpError>) -> (bool, ErrorNote) {
     match reply {
         Ok(response) => refusal(&response),
         Err(HttpError::Io(error)) if error.kind() == std::io::ErrorKind::TimedOut => {
-            (false, ErrorNote::new("timeout", "no reply in time"))
+            (false, ErrorNote::new("timeout", "timed out waiting for a response"))
         }
         Err(HttpError::Io(error)) => (false, ErrorNote::new("connection-lost", error.to_string())),
         Err(error) => (false, ErrorNote::new("malformed-reply", error.to_string())),

@@ -137,11 +137,12 @@ async fn list(member: &Member) -> Result<Vec<Listed>> {
     let response =
         http::post(endpoint(member.address), "/v3/cluster/member/list", "{}", ASK_TIMEOUT).await?;
     if response.status != 200 {
-        bail!("{} answered a request for its members with {}", member.id, refusal(&response).1);
+        bail!("{} responded to a member list request with {}", member.id, refusal(&response).1);
     }
     let fields: Value = serde_json::from_slice(&response.body)
-        .with_context(|| format!("read the members of {}", member.id))?;
-    listed_in(&fields).with_context(|| format!("{} does not list its members", member.id))
+        .with_context(|| format!("cannot parse the member list from {}", member.id))?;
+    listed_in(&fields)
+        .with_context(|| format!("the response from {} contains no member list", member.id))
 }
 
 /// Protobuf's JSON leaves out what is false or empty.

@@ -10,14 +10,13 @@ use squall_checker::sorting;
 use super::super::find_program;
 use super::super::program::ask_version;
 
-const MISSING: &str =
-    "the program `etcd` is missing; install it with `apt-get install etcd-server`";
+const MISSING: &str = "`etcd` was not found; install it with `apt-get install etcd-server`";
 
 /// The program and its version.
 pub(super) fn find() -> Result<(PathBuf, String)> {
     let program = find_program("etcd").ok_or_else(|| anyhow!(MISSING))?;
     let version = ask_version(&program, &environment()).and_then(|said| version_in(&said));
-    let version = version.with_context(|| format!("{} cannot be used", program.display()))?;
+    let version = version.with_context(|| format!("cannot use {}", program.display()))?;
     Ok((program, version))
 }
 
@@ -27,11 +26,14 @@ pub(super) fn version_in(said: &str) -> Result<String> {
     let version = first.strip_prefix("etcd Version: ").unwrap_or_default().trim();
     let mut numbers = version.split('.').map(str::parse::<u32>);
     let (Some(Ok(major)), Some(Ok(minor))) = (numbers.next(), numbers.next()) else {
-        bail!("cannot find its version in {:?}", first.chars().take(80).collect::<String>());
+        bail!(
+            "cannot find an etcd version in the output {:?}",
+            first.chars().take(80).collect::<String>()
+        );
     };
     // 3.3 has the gateway at another path, and the distributions that ship it have no newer one.
     if (major, minor) < (3, 4) {
-        bail!("it is etcd {major}.{minor}, but Squall needs 3.4 or newer");
+        bail!("found etcd {major}.{minor}, but Squall needs 3.4 or newer");
     }
     Ok(version.chars().filter(|c| c.is_ascii_graphic()).take(40).collect())
 }
@@ -50,7 +52,8 @@ pub(super) fn upgrades(from: &str, to: &str) -> Result<bool, String> {
             Ok(false)
         }
         _ => Err(format!(
-            "etcd has no rolling upgrade from {from} to {to}, only from one minor version to the next"
+            "etcd does not support a rolling upgrade from {from} to {to}, only from one minor \
+             version to the next"
         )),
     }
 }

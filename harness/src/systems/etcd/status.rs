@@ -24,11 +24,11 @@ pub(super) async fn standing(member: &Member) -> Result<Standing> {
     let response =
         http::post(endpoint(member.address), "/v3/maintenance/status", "{}", ASK_TIMEOUT).await?;
     if response.status != 200 {
-        bail!("{} answered a status request with {}", member.id, refusal(&response).1);
+        bail!("{} responded to a status request with {}", member.id, refusal(&response).1);
     }
     let fields = serde_json::from_slice(&response.body)
-        .with_context(|| format!("read the status of {}", member.id))?;
-    standing_in(&fields).with_context(|| format!("{} does not report its member id", member.id))
+        .with_context(|| format!("cannot parse the status of {}", member.id))?;
+    standing_in(&fields).with_context(|| format!("{} did not report its member ID", member.id))
 }
 
 pub(super) fn standing_in(fields: &Value) -> Option<Standing> {

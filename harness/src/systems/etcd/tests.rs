@@ -104,7 +104,7 @@ fn refuses_settings_nobody_can_mean() {
     assert_eq!(linearizable().validate(), Ok(()));
     assert_eq!(
         Settings { nodes: 0, ..linearizable() }.validate(),
-        Err("--nodes 0: a cluster has 1 to 100 nodes".into())
+        Err("--nodes 0: the number of nodes must be between 1 and 100".into())
     );
     assert!(
         serde_json::from_value::<Settings>(
@@ -124,11 +124,11 @@ fn takes_only_an_etcd_with_the_gateway_we_speak() {
     assert_eq!(said("etcd Version: 3.6.0-rc.1\u{1b}[0m\r\n"), Ok("3.6.0-rc.1[0m".into()));
     assert_eq!(
         said("etcd Version: 3.3.25\n"),
-        Err("it is etcd 3.3, but Squall needs 3.4 or newer".into())
+        Err("found etcd 3.3, but Squall needs 3.4 or newer".into())
     );
     for other in ["", "\n", "redis 7.0.15", "etcd Version: ", "etcd Version: three.four"] {
         assert!(
-            said(other).is_err_and(|error| error.starts_with("cannot find its version in")),
+            said(other).is_err_and(|error| error.starts_with("cannot find an etcd version in")),
             "{other:?}"
         );
     }

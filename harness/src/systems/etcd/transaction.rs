@@ -62,7 +62,7 @@ impl EtcdClient {
             .map_err(|(_, note)| Outcome::Failed(note))?;
         let text = |key: &str| held.get(key)?.text.clone();
         let Some(Played { seen, written }) = play(transaction, text) else {
-            let note = ErrorNote::new(OVERDRAWN, "a number would fall below 0");
+            let note = ErrorNote::new(OVERDRAWN, "the transaction would make a value negative");
             return Err(Outcome::Failed(note));
         };
         if written.is_empty() {

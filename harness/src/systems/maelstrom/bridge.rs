@@ -31,21 +31,30 @@ const WAITING_MAX: usize = 10_000;
 pub(crate) fn run(program: &[String], port: u16, set: SetKind) -> Result<i32> {
     let named = |name: &str| {
         std::env::var(name).with_context(|| {
-            format!("the variable {name} is missing: this command runs within a cluster file")
+            format!(
+                "the environment variable {name} is not set; use this command only in a cluster \
+                 file"
+            )
         })
     };
     let (me, ip) = (named("NODE")?, named("IP")?);
-    let count: u32 = named("N")?.parse().context("N is the number of nodes")?;
+    let count: u32 =
+        named("N")?.parse().context("the environment variable N must be the number of nodes")?;
     let nodes: Vec<String> = (1..=count).map(|number| format!("n{number}")).collect();
-    let (name, arguments) = program.split_first().context("name the node's program")?;
+    let (name, arguments) =
+        program.split_first().context("specify the program that the node runs")?;
     let mut child = Command::new(name)
         .args(arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .with_context(|| format!("start `{name}`"))?;
-    let mut input = child.stdin.take().context("its input is a pipe")?;
-    let mut lines = BufReader::new(child.stdout.take().context("its output is a pipe")?).lines();
+        .with_context(|| format!("cannot start `{name}`"))?;
+    let mut input =
+        child.stdin.take().context("cannot open the standard input of the node's program")?;
+    let mut lines = BufReader::new(
+        child.stdout.take().context("cannot open the standard output of the node's program")?,
+    )
+    .lines();
     let mut early = Vec::new();
     for body in first_words(&me, &nodes, set) {
         early.extend(greet(&mut input, &mut lines, &me, body)?);
@@ -59,7 +68,7 @@ pub(crate) fn run(program: &[String], port: u16, set: SetKind) -> Result<i32> {
         clients: Mutex::default(),
         me,
     });
-    listen(&bridge, TcpListener::bind((ip.as_str(), port)).context("listen for messages")?);
+    listen(&bridge, TcpListener::bind((ip.as_str(), port)).context("cannot listen for messages")?);
     early.into_iter().try_for_each(|message| bridge.send(&message))?;
     for line in lines {
         bridge.send(&parse(&line?)?)?;
@@ -92,14 +101,18 @@ fn greet(
 ) -> Result<Vec<Message>> {
     let told = body["type"].as_str().unwrap_or_default().to_owned();
     let message = Message { src: "c0".into(), dest: me.to_owned(), body };
-    input.write_all(message.line().as_bytes()).with_context(|| format!("send `{told}`"))?;
+    input
+        .write_all(message.line().as_bytes())
+        .with_context(|| format!("cannot send `{told}` to the node"))?;
     let mut early = Vec::new();
     loop {
-        let line = lines.next().ok_or_else(|| anyhow!("the node ended without `{told}_ok`"))??;
+        let line = lines
+            .next()
+            .ok_or_else(|| anyhow!("the node exited without sending `{told}_ok`"))??;
         let message = parse(&line)?;
         if message.dest == "c0" {
             let is_agreed = message.body["type"] == format!("{told}_ok").as_str();
-            ensure!(is_agreed, "the node answered `{told}` with {line}");
+            ensure!(is_agreed, "the node responded to `{told}` with {line}");
             return Ok(early);
         }
         early.push(message);
@@ -108,7 +121,10 @@ fn greet(
 
 fn parse(line: &str) -> Result<Message> {
     serde_json::from_str(line).with_context(|| {
-        format!("the node wrote what is not a message; logs go to standard error: {line}")
+        format!(
+            "the node printed a line that is not a Maelstrom message (write logs to standard \
+             error): {line}"
+        )
     })
 }
 
@@ -132,7 +148,9 @@ impl Bridge {
     fn send(&self, message: &Message) -> Result<()> {
         let dest = message.dest.as_str();
         if dest == self.me {
-            lock(&self.input).write_all(message.line().as_bytes()).context("the node has ended")?;
+            lock(&self.input)
+                .write_all(message.line().as_bytes())
+                .context("the node has exited")?;
         } else if let Some(peer) = self.peers.get(dest) {
             // Full: lost.
             let _ = peer.try_send(message.line());
@@ -202,7 +220,7 @@ fn send_all(node: &str, port: u16, lines: &Receiver<String>) {
 
 /// Connects to the process beside a node.
 pub(super) fn connect(node: &str, port: u16, bound: Duration) -> std::io::Result<TcpStream> {
-    let unknown = || std::io::Error::other(format!("{node} has no address"));
+    let unknown = || std::io::Error::other(format!("{node} does not resolve to any address"));
     let address = (node, port).to_socket_addrs()?.next().ok_or_else(unknown)?;
     let stream = TcpStream::connect_timeout(&address, bound)?;
     stream.set_nodelay(true)?;
@@ -242,6 +260,9 @@ mod tests {
         assert!(String::from_utf8(said).unwrap().contains("\"dest\":\"n1\""));
         let mut lines = [to("c0", "error")].into_iter();
         let refused = greet(&mut Vec::new(), &mut lines, "n1", told()).unwrap_err();
-        assert!(refused.to_string().starts_with("the node answered `topology` with"), "{refused}");
+        assert!(
+            refused.to_string().starts_with("the node responded to `topology` with"),
+            "{refused}"
+        );
     }
 }

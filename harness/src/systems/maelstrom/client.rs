@@ -22,13 +22,14 @@ const KEYS: u64 = 1 << 16;
 /// choose by themselves (`throw-errors!` in `client.clj`).
 const DEFINITE_CODES: [u64; 9] = [1, 10, 11, 12, 14, 20, 21, 22, 30];
 
-/// How the exercise calls its set.
+/// The Maelstrom workload whose messages are used for set operations
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub(crate) enum SetKind {
-    /// `add` an element, `read` a `value`
+    /// Maelstrom's g-set workload: `add` inserts an element, and `read` returns `value`
     #[default]
     GSet,
-    /// `broadcast` a message, `read` the `messages`
+    /// Maelstrom's broadcast workload: `broadcast` inserts an element, and `read` returns
+    /// `messages`
     Broadcast,
 }
 
@@ -36,7 +37,8 @@ pub(crate) enum SetKind {
 pub(crate) fn run(port: u16, set: SetKind, print: impl Fn(&str)) -> Result<()> {
     let mut client = Client { port, set, connections: HashMap::new(), asked: 0 };
     for line in std::io::stdin().lock().lines() {
-        let operation: Value = serde_json::from_str(&line?).context("read an operation")?;
+        let operation: Value =
+            serde_json::from_str(&line?).context("cannot parse the operation")?;
         let answer = client.answer(&operation);
         print(&format!("{answer}\n"));
     }
@@ -62,7 +64,7 @@ impl Client {
     /// The outcome of an operation, as a client program says it.
     fn answer(&mut self, operation: &Value) -> Value {
         let Some(request) = request(operation, self.set) else {
-            return json!({ "failed": "the exercises of Maelstrom have no such operation" });
+            return json!({ "failed": "Maelstrom's workloads do not have this operation" });
         };
         let node = operation["node"].as_str().unwrap_or_default();
         let timeout = Duration::from_secs_f64(operation["timeout"].as_f64().unwrap_or(1.0));
@@ -98,8 +100,9 @@ impl Client {
             if stream.read_line(&mut line).map_err(lost)? == 0 {
                 return Err(Silence::Lost("the node closed the connection".to_owned()));
             }
-            let reply: Message = serde_json::from_str(&line)
-                .map_err(|error| Silence::Lost(format!("not a message: {error}")))?;
+            let reply: Message = serde_json::from_str(&line).map_err(|error| {
+                Silence::Lost(format!("the response is not a Maelstrom message: {error}"))
+            })?;
             // An earlier question may have been given up.
             if reply.body["in_reply_to"] == self.asked {
                 return Ok(reply.body);

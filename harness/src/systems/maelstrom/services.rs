@@ -42,7 +42,10 @@ impl Services {
             }
         }
         let log = File::options().create(true).append(true).open(LOG);
-        Ok(Services { held, log: log.context("open the log of the services")? })
+        Ok(Services {
+            held,
+            log: log.context("cannot open the log file of the Maelstrom services")?,
+        })
     }
 
     /// The answer of a service to a request.
@@ -64,7 +67,7 @@ impl Services {
                 self.keep(place, next.into())?;
                 return Ok(json!({ "type": "ts_ok", "ts": next }));
             }
-            (other, _) => return Ok(error(10, &format!("{service} has no `{other}`"))),
+            (other, _) => return Ok(error(10, &format!("{service} does not support `{other}`"))),
         };
         self.keep(place, value)?;
         Ok(json!({ "type": answer }))

@@ -44,7 +44,10 @@ impl RaftClient {
             other => {
                 // Half of a reply may be on its way.
                 self.connection = None;
-                Err(ErrorNote::new("unreachable", format!("no session: {other:?}")))
+                Err(ErrorNote::new(
+                    "unreachable",
+                    format!("cannot open a client session: {other:?}"),
+                ))
             }
         }
     }

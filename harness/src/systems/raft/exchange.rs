@@ -106,9 +106,10 @@ fn conclude_transaction(transaction: &Transaction, reply: Reply) -> Ended {
             let seen = pairs.map(|(micro, text)| seen(micro, text.as_deref())).collect();
             return (Outcome::Ok(Seen::Nothing), seen);
         }
-        Reply::Transaction { committed: false, .. } => {
-            Outcome::Failed(ErrorNote::new(OVERDRAWN, "a number would fall below 0"))
-        }
+        Reply::Transaction { committed: false, .. } => Outcome::Failed(ErrorNote::new(
+            OVERDRAWN,
+            "the transaction would make a value negative",
+        )),
         Reply::Failed(note) => Outcome::Failed(error_note(note)),
         other => Outcome::Unknown(ErrorNote::new("wrong-reply", format!("{other:?}"))),
     };

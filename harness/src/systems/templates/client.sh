@@ -1,7 +1,8 @@
-# Reads operations from standard input and writes an outcome for each, as lines of JSON.
-# `ok`: it happened. `failed`: it certainly did not, and never will. `unknown`: anything else.
+# Reads operations from standard input and writes the outcome of each, as JSON lines. The outcome is
+# `ok` if the operation took effect, `failed` if it definitely did not and never will, and `unknown`
+# otherwise.
 
-# The value of a field of the line, in REPLY.
+# Stores the value of the given field of the current line in REPLY.
 get() { REPLY=${line#*\"$1\":}; REPLY=${REPLY#\"}; REPLY=${REPLY%%[\",\}]*}; }
 
 while read -r line; do

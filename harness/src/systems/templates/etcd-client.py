@@ -68,7 +68,7 @@ def lock(node, op):
         put = {"request_put": {"key": key, "value": me, "lease": lease}}
         said = post(node, "kv/txn", {"compare": [free], "success": [put]})
         if not said.get("succeeded"):
-            return {"failed": "somebody else holds it"}
+            return {"failed": "another client holds the lock"}
         done = released[op["key"]] = threading.Event()
         threading.Thread(target=renew, args=(op["node"], lease, done), daemon=True).start()
         return {"ok": None}
@@ -76,7 +76,7 @@ def lock(node, op):
     mine = {"key": key, "result": "EQUAL", "target": "VALUE", "value": me}
     delete = {"request_delete_range": {"key": key}}
     said = post(node, "kv/txn", {"compare": [mine], "success": [delete]})
-    return {"ok": None} if said.get("succeeded") else {"failed": "it ran out"}
+    return {"ok": None} if said.get("succeeded") else {"failed": "the lock has expired"}
 
 
 def watch(op):

@@ -69,7 +69,7 @@ def command(node, document, database="squall"):
     node.flush()
     head = node.read(16)
     if len(head) < 16:
-        raise OSError("the connection ended")
+        raise OSError("the connection was closed")
     return decode(node.read(struct.unpack_from("<i", head)[0] - 16), 5)
 
 

@@ -134,7 +134,7 @@ def watch(op):
 
     # From version 16 on a standby accepts a slot, too, but has other positions and may stall replay.
     if query("select pg_is_in_recovery();") != ["f"]:
-        raise ConnectionError("a standby serves no feed")
+        raise ConnectionError("a standby cannot serve a change feed")
     if not query(f"select 1 from pg_replication_slots where slot_name = {slot};"):
         query(f"select pg_create_logical_replication_slot({slot}, 'test_decoding');")
     if "from" in op:

@@ -49,7 +49,7 @@ def drain(channel, queue):
 def ask(channel, op):
     f, queue = op["f"], op["key"]
     if op["type"] != "queue":
-        return {"failed": "there are queues only"}
+        return {"failed": "this client supports only queues"}
     channel.queue_declare(queue, durable=True, arguments=QUORUM)
     if f == "enqueue":
         channel.basic_publish("", queue, str(op["value"]), mandatory=True)

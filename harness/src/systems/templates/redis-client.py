@@ -28,7 +28,7 @@ def answer(redis):
     """A text or a number as a string, nothing as None, an error with its first `-`."""
     said = redis.readline().decode()
     if not said.endswith("\r\n"):
-        raise OSError("the connection ended")
+        raise OSError("the connection was closed")
     if said[0] == "*":
         return [answer(redis) for _ in range(int(said[1:]))]
     if said[0] == "$":
@@ -54,11 +54,11 @@ def change(redis, op):
     elif f == "acquire":
         said = request(redis, "SET", key, ME, "NX", "PX", LEASE_MS)
         if said is None:
-            return {"failed": "somebody else holds it"}
+            return {"failed": "another client holds the lock"}
     elif f == "release":
         said = request(redis, "EVAL", RELEASE, "1", key, ME)
         if said == ":0":
-            return {"failed": "it ran out"}
+            return {"failed": "the lock has expired"}
     else:
         return {"failed": "unknown function " + f}
     if not said.startswith(("+OK", ":")):
@@ -69,7 +69,7 @@ def change(redis, op):
         if not held.startswith(":"):
             return {"unknown": held}
         if int(held[1:]) < int(REPLICAS):
-            return {"unknown": "too few replicas hold it"}
+            return {"unknown": "too few replicas acknowledged the write"}
     return {"ok": None}
 
 
@@ -85,7 +85,7 @@ def ask(redis, op):
         return refusal(said)
     role, value = said
     if role[0] != "master":
-        return {"failed": "a replica"}
+        return {"failed": "this node is a replica"}
     return {"ok": [int(item) for item in value] if isinstance(value, list) else value and int(value)}
 
 

@@ -115,7 +115,7 @@ def transact(steps):
         threading.Thread(target=tell, args=(node, "finish", name, commits)).start()
     if not commits:
         no = [answer["no"] for answer in answers.values() if answer and "no" in answer]
-        return {"failed": no[0] if no else "a part did not answer"}
+        return {"failed": no[0] if no else "a participant did not respond"}
     seen = {node: iter(answer["yes"]) for node, answer in answers.items()}
     return {"ok": [next(seen[part_of(step[1])]) for step in steps]}
 

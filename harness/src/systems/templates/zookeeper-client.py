@@ -43,7 +43,7 @@ class Server:
         while len(data) < length:
             part = self.socket.recv(length - len(data))
             if not part:
-                raise OSError("the connection ended")
+                raise OSError("the connection was closed")
             data += part
         return data
 

@@ -1,0 +1,144 @@
+//! The `shows` phrases of released cluster files must keep matching the checker's messages.
+
+use squall_checker::history::formats::{ReadOptions, understand};
+use squall_checker::judge::{Class, Judging, Traces, judge_interpretations};
+use squall_checker::verdict::Verdict;
+
+use super::{KnownBug, Ran, explanations};
+use crate::systems::cluster_file::ClusterFile;
+
+const DUPLICATE: &str = "etcd-io/etcd#15271";
+const LOST_DELETE: &str = "etcd-io/etcd#19179";
+const EARLY_BOOKMARK: &str = "etcd-io/etcd#15220";
+const WRITE_SKEW: &str = "https://jepsen.io/analyses/postgresql-12.3";
+
+const ETCD: &str = "etcd 3.4.23";
+const POSTGRES: &str = "postgres (postgres (PostgreSQL) 12.3)";
+
+/// A bug that affects every release.
+fn bug(source: &str, shows: &[&str]) -> KnownBug {
+    KnownBug {
+        about: String::new(),
+        source: source.into(),
+        releases: vec!["0..99".into()],
+        shows: shows.iter().map(|phrase| (*phrase).to_owned()).collect(),
+        after: Vec::new(),
+        nodes: None,
+    }
+}
+
+/// The phrases as they were released. Users have copies of them, so do not update this list.
+fn released() -> Vec<KnownBug> {
+    vec![
+        bug(DUPLICATE, &["twice within one opening"]),
+        bug(LOST_DELETE, &["lost the delete"]),
+        bug(EARLY_BOOKMARK, &["bookmark"]),
+        bug(WRITE_SKEW, &["write skew", "cycle"]),
+    ]
+}
+
+/// The bugs with phrases in the current templates.
+fn current() -> Vec<KnownBug> {
+    [include_str!("../templates/etcd.toml"), include_str!("../templates/postgres.toml")]
+        .into_iter()
+        .flat_map(|text| ClusterFile::from_toml(text).expect("a valid template").known)
+        .filter(|bug| !bug.shows.is_empty())
+        .collect()
+}
+
+/// The sources of the bugs that a violation message selects.
+fn selected(known: &[KnownBug], system: &str, message: &str) -> Vec<String> {
+    let ran = Ran { system: system.into(), nodes: 1, verdict: message.into(), ..Ran::default() };
+    explanations(known, &ran).into_iter().map(|found| found.reference).collect()
+}
+
+/// Checks an invalid history, and joins its violation messages as a report does.
+fn violations(history: &str) -> String {
+    let read = understand(history.as_bytes(), &ReadOptions::default(), None).expect("a history");
+    let result = judge_interpretations(&read.interpretations, Traces::Missing, &Judging::default());
+    assert_eq!(result.verdict, Verdict::Invalid, "{:?}\n{history}", result.findings);
+    let safety = result.findings.iter().filter(|finding| finding.class == Some(Class::Safety));
+    safety.map(|finding| finding.message.as_str()).collect::<Vec<_>>().join("; ")
+}
+
+/// A history from its header and the fields of its events, which are 10 ns apart.
+fn history(header: &str, events: impl IntoIterator<Item = String>) -> String {
+    let timed = (1..).zip(events).map(|(n, fields)| format!("{{\"time\":{n}0,{fields}}}\n"));
+    std::iter::once(format!("{header}\n")).chain(timed).collect()
+}
+
+/// One client writes, deletes and writes `k` at revisions 1 to 3. Then a feed delivers `items`.
+fn feed(items: &[&str]) -> String {
+    let of_feed = |fields: &str| format!(r#""type":"feed","process":"w",{fields}"#);
+    let opened = [r#""f":"watch""#, r#""opened":{"revision":0}"#].map(of_feed);
+    let writes = ["1", "null", "3"].into_iter().flat_map(|value| {
+        ["invoke", "ok"].map(|kind| {
+            format!(r#""type":"{kind}","process":0,"f":"write","key":"k","value":{value}"#)
+        })
+    });
+    let items = items.iter().map(|item| of_feed(item));
+    history(r#"{"squall_history":1}"#, opened.into_iter().chain(writes).chain(items))
+}
+
+/// Concurrent transactions on a store that claims to be serializable.
+fn transactions(all: &[&str]) -> String {
+    let events = ["invoke", "ok"].into_iter().flat_map(|kind| {
+        all.iter().enumerate().map(move |(process, steps)| {
+            format!(r#""type":"{kind}","process":{process},"f":"txn","value":{steps}"#)
+        })
+    });
+    history(r#"{"squall_history":1,"promises":"ser"}"#, events)
+}
+
+#[track_caller]
+fn assert_selects(system: &str, history: &str, expected: &[&str]) {
+    let message = violations(history);
+    assert_eq!(selected(&released(), system, &message), expected, "released files: {message}");
+    assert_eq!(selected(&current(), system, &message), expected, "templates: {message}");
+}
+
+#[test]
+fn each_feed_violation_selects_only_its_own_bug() {
+    let first = r#""event":{"key":"k","value":1,"revision":1}"#;
+    let delete = r#""event":{"key":"k","value":null,"revision":2}"#;
+    let last = r#""event":{"key":"k","value":3,"revision":3}"#;
+    let bookmark = r#""bookmark":{"revision":3}"#;
+    assert_selects(ETCD, &feed(&[first, first, delete, last]), &[DUPLICATE]);
+    assert_selects(ETCD, &feed(&[first, last]), &[LOST_DELETE]);
+    assert_selects(ETCD, &feed(&[first, delete, bookmark, last]), &[EARLY_BOOKMARK]);
+}
+
+#[test]
+fn write_skew_selects_its_bug_and_a_lost_update_does_not() {
+    let skew = [r#"[["r","x",null],["w","y",1]]"#, r#"[["r","y",null],["w","x",1]]"#];
+    assert_selects(POSTGRES, &transactions(&skew), &[WRITE_SKEW]);
+    let lost_update = [r#"[["r","x",null],["w","x",1]]"#, r#"[["r","x",null],["w","x",2]]"#];
+    assert_selects(POSTGRES, &transactions(&lost_update), &[]);
+}
+
+/// The checker calls a longer cycle of anti-dependencies write skew, too. No released message has
+/// the word "cycle", so a message that gained it would blame this bug for other anomalies.
+#[test]
+fn a_cycle_selects_the_bug_only_if_it_is_write_skew() {
+    let anti_dependencies = [
+        r#"[["r","x",null],["w","y",1]]"#,
+        r#"[["r","y",null],["w","z",1]]"#,
+        r#"[["r","z",null],["w","x",1]]"#,
+    ];
+    assert_selects(POSTGRES, &transactions(&anti_dependencies), &[WRITE_SKEW]);
+    let circular_reads = [r#"[["r","x",1],["w","y",1]]"#, r#"[["r","y",1],["w","x",1]]"#];
+    assert_selects(POSTGRES, &transactions(&circular_reads), &[]);
+}
+
+#[test]
+fn both_spellings_of_the_duplicate_phrase_match_old_and_new_messages() {
+    let spellings = ["twice within one opening", "twice within one subscription"];
+    for phrase in spellings {
+        let known = [bug(DUPLICATE, &[phrase])];
+        for spelling in spellings {
+            let message = format!("feed w showed `k` = 1 {spelling}");
+            assert_eq!(selected(&known, ETCD, &message), [DUPLICATE], "{phrase}: {message}");
+        }
+        assert_eq!(selected(&known, ETCD, "feed w showed `k` = 1 twice"), [""; 0]);
+    }
+}
