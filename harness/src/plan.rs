@@ -73,67 +73,71 @@ pub(crate) const PROMISES: &str = "promises";
 /// Version of the plan's format.
 pub const FORMAT: u32 = 1;
 
-/// Everything a run will do.
+/// A complete description of a run: the system, the workload and the fault schedule.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
-    /// Format of this file, [`FORMAT`].
+    /// Version of the plan format.
     pub squall_plan: u32,
-    /// Version of Squall that drew the plan; by default this version.
+    /// Version of Squall that generated the plan. Defaults to the current version.
     #[serde(default = "this_version")]
     pub version: String,
-    /// The seed it was drawn from.
+    /// The seed from which the plan was generated.
     pub seed: u64,
-    /// Generator behind every draw, by name, so that another program could repeat them.
+    /// Name of the random number generator, so that another program can reproduce the random
+    /// choices.
     #[serde(default = "this_generator")]
     pub generator: String,
-    /// What is tested.
+    /// The system under test.
     pub system: SystemPlan,
-    /// Operations that clients send; by default those on registers.
+    /// The operations that clients send. Defaults to the register workload.
     #[serde(default)]
     pub workload: WorkloadPlan,
-    /// Number of keys per group of clients that stay for the whole storm; by default 1.
+    /// Number of keys per client group that stay in use for the whole fault phase. Defaults to 1.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lasting_keys: u32,
-    /// Number of change feeds that are open beside the load; by default none.
+    /// Number of change feeds that are open while the workload runs. Defaults to 0.
     #[serde(default, skip_serializing_if = "is_default")]
     pub feeds: u32,
-    /// The operations of all clients, one by one, if they are not drawn from the seed.
+    /// An explicit list of all client operations, used instead of generating them from the seed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub script: Vec<Scripted>,
-    /// Which node a client sends its operations to; by default `follow` for raft and `node` for
-    /// others.
+    /// How a client chooses the node that it sends operations to. Defaults to `follow` for raft and
+    /// to `node` for other systems.
     #[serde(default)]
     pub bind: Bind,
-    /// Lengths of the phases; by default those of `--time 15s`.
+    /// Durations of the run's phases. Defaults to the durations of `--time 15s`.
     #[serde(default)]
     pub timing: Timing,
-    /// Number of extra nodes that faults can add to the cluster; numbered after the members.
+    /// Number of spare nodes that faults can add to the cluster. Spares are numbered after the
+    /// initial members.
     #[serde(default, skip_serializing_if = "is_default")]
     pub spares: u32,
-    /// When data counts as durable on the nodes' disks; by default what the system relies on.
+    /// The rules for when data on a node's disk counts as durable. Defaults to the rules that the
+    /// system relies on.
     #[serde(default)]
     pub disk_rules: Rules,
-    /// Racks, zones and regions of the nodes, if any.
+    /// The racks, zones and regions that the nodes are in, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topology: Option<Topology>,
-    /// Whether a load balancer is in front of the nodes: clients use one address, and each
-    /// connection gets a node.
+    /// Whether to put a load balancer in front of the nodes. Clients then use a single address, and
+    /// each connection is routed to one node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub balancer: bool,
     /// The overlay network between nodes and clients, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overlay: Option<Overlay>,
-    /// Network back end; by default `kernel`, unless a fault needs `switch`.
+    /// The network back end. Defaults to `kernel`, unless a fault needs `switch`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<NetworkKind>,
-    /// Whether all packets are captured in files; needs the network `switch`.
+    /// Whether to capture all packets to files. Needs the network back end `switch`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pcap: bool,
-    /// Fault kinds that must take effect at least once; by default those of the schedule.
+    /// The kinds of faults that must take effect at least once. Defaults to the kinds in
+    /// `schedule`.
     #[serde(default)]
     pub requested: Vec<String>,
-    /// The injections, by time.
+    /// The fault schedule: all injections, ordered by time.
     #[serde(default)]
     pub schedule: Vec<Injection>,
 }
@@ -150,25 +154,26 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// One fault, once.
+/// A single injection of a fault.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Injection {
-    /// Number of the injection in the schedule.
+    /// Unique number of this injection in the fault schedule.
     pub id: u64,
-    /// When the fault is injected, in milliseconds since the load began. A triggered fault is armed
-    /// at this time; a fault on the leader waits until there is one.
+    /// When the fault is injected, in milliseconds since the workload started. A fault with a
+    /// trigger is armed at this time, and a fault that targets the leader waits until a leader
+    /// exists.
     pub at_ms: u64,
     /// How long the fault lasts, in milliseconds.
     pub for_ms: u64,
-    /// The event that triggers the fault, if any. If it comes too late for the fault to last its
-    /// full time, the fault is skipped.
+    /// The event that triggers the fault, if any. The fault is skipped if the event occurs too late
+    /// for the fault to last its full duration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub when: Option<When>,
-    /// The fault.
+    /// The fault to inject.
     pub fault: Fault,
-    /// The nodes that the fault hit in the run that is replayed. It hits them again, whatever their
-    /// roles are, and makes no other choices.
+    /// The nodes that this fault targeted in the run being replayed. The replay targets the same
+    /// nodes, regardless of their current roles, and makes no new choices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub struck: Option<Struck>,
 }
@@ -309,7 +314,8 @@ impl Plan {
     pub fn refused_by(&self, abilities: &Abilities) -> BTreeMap<String, String> {
         let refused = self.schedule.iter().filter_map(|injection| {
             let why = abilities.refuses(&injection.fault.quality()?)?;
-            let why = format!("the network `kernel` cannot do this here ({why})");
+            let why =
+                format!("`--network kernel` cannot inject this fault on this machine ({why})");
             Some((injection.fault.kind().to_owned(), why))
         });
         refused.collect()
@@ -431,13 +437,14 @@ impl Plan {
     pub fn validate(&self) -> Result<(), String> {
         if self.squall_plan != FORMAT {
             return Err(format!(
-                "`squall_plan` is {}, but this version reads {FORMAT}",
+                "`squall_plan` is {}, but this version of Squall reads only plan format {FORMAT}",
                 self.squall_plan
             ));
         }
         if self.generator != this_generator() {
             return Err(format!(
-                "`generator` is `{}`, but this version draws with {}",
+                "`generator` is `{}`, but this version of Squall uses the random number generator \
+                 {}",
                 self.generator,
                 this_generator()
             ));
@@ -449,7 +456,8 @@ impl Plan {
         if !self.script.is_empty() && self.workload.has_more_than_objects() {
             let workload = self.workload.name();
             return Err(format!(
-                "`script` lists operations on single objects, and the workload `{workload}` has none"
+                "`script` lists operations on single objects, which the workload `{workload}` \
+                 does not use"
             ));
         }
         if self.timing.total_ms() > DAY_MS
@@ -457,26 +465,36 @@ impl Plan {
             || self.timing.operation_timeout_ms > DAY_MS
         {
             return Err(
-                "`timing`: a run lasts at most one day, and an operation at least 1 ms".into()
+                "`timing`: a run may last at most one day, and the operation timeout must be \
+                 between 1 ms and one day"
+                    .into(),
             );
         }
         if self.timing.start_bound_ms == 0 {
             return Err(
-                "`timing`: `start_bound_ms` is 0, but nodes need time to start; give it some seconds".into()
+                "`timing`: `start_bound_ms` is 0, but nodes need time to start; allow at least a \
+                 few seconds"
+                    .into(),
             );
         }
         for name in &self.requested {
             if let Some(why) = impossible(fault_info(name)?, &self.system, self.site()) {
-                return Err(format!("`requested` has `{name}`: {why}"));
+                return Err(format!("`requested` lists the fault `{name}`: {why}"));
             }
         }
         if self.pcap && self.network_kind() == NetworkKind::Kernel {
             return Err(
-                "`pcap`: only the network `switch` captures packets; use `--network switch`".into(),
+                "`pcap`: packet capture needs the network back end `switch`; use `--network \
+                 switch`"
+                    .into(),
             );
         }
         if self.holds_packets() && self.network_kind() == NetworkKind::Kernel {
-            return Err("`before-packet`: only the network `switch` holds packets; leave out `network` to use it".into());
+            return Err(
+                "`before-packet`: this trigger needs the network back end `switch`; remove \
+                 `network` from the plan to select it automatically"
+                    .into(),
+            );
         }
         self.validate_spares()?;
         let all = self.node_names();
@@ -487,7 +505,8 @@ impl Plan {
         if self.schedule.len() > INJECTIONS_MAX {
             let n_injections = self.schedule.len();
             return Err(format!(
-                "`schedule` has {n_injections} injections; a plan has at most {INJECTIONS_MAX}"
+                "`schedule` has {n_injections} injections, but a plan may have at most \
+                 {INJECTIONS_MAX}"
             ));
         }
         let mut ids = BTreeSet::new();

@@ -18,8 +18,9 @@ const NOT_PROMISED: &str = "feeds";
 /// What `squall list workloads` says of it.
 pub(crate) const WORKLOAD: WorkloadInfo = WorkloadInfo {
     name: "feed",
-    about: "reads and writes of single keys, and change feeds beside them, which are cut, slow, and resumed on other nodes",
-    model: "register, and a feed that loses, doubles, invents and swaps nothing",
+    about: "reads and writes of single keys, watched by change feeds that are disconnected, slowed \
+         down and resumed on other nodes",
+    model: "register; feeds must not lose, duplicate, invent or reorder events",
 };
 
 /// The workload of the clients, and how many feeds there are beside them. A store that promises
@@ -55,7 +56,7 @@ pub(super) fn fit(plan: &Plan) -> Result<(), String> {
         return Ok(());
     }
     if plan.feeds > FEEDS_MAX {
-        return Err(format!("`feeds` is {}: at most {FEEDS_MAX}", plan.feeds));
+        return Err(format!("`feeds` is {}, but the maximum is {FEEDS_MAX}", plan.feeds));
     }
     let has_client = match &plan.system {
         SystemPlan::ClusterFile(settings) => {
@@ -67,7 +68,8 @@ pub(super) fn fit(plan: &Plan) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "`{}` has no change feeds: they need a cluster file with a client program; `squall init etcd` writes one",
+        "`{}` does not support change feeds, which need a cluster file with a client program; \
+         `squall init etcd` creates an example",
         plan.system.name()
     ))
 }

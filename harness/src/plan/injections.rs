@@ -36,7 +36,7 @@ impl Injection {
             }
             for (place, node) in struck.nodes.iter().enumerate() {
                 if struck.nodes[..place].contains(node) {
-                    return Err(format!("`struck`: `{node}` is given twice"));
+                    return Err(format!("`struck`: `{node}` is listed twice"));
                 }
             }
         }
@@ -48,13 +48,15 @@ impl Injection {
         let storm = from_ms..=to_ms;
         if self.for_ms == 0 && !self.fault.is_momentary() {
             return Err(format!(
-                "`for_ms` is 0, but a `{kind}` must last to be verified; give it at least 1"
+                "`for_ms` is 0, but a `{kind}` fault needs a duration so that its effect can be \
+                 verified; set `for_ms` to at least 1"
             ));
         }
         if !storm.contains(&self.at_ms) || !storm.contains(&self.at_ms.saturating_add(self.for_ms))
         {
             return Err(format!(
-                "the fault must begin and end within the storm, {from_ms} to {to_ms} ms"
+                "the fault must begin and end within the fault phase, which lasts from {from_ms} \
+                 to {to_ms} ms"
             ));
         }
         Ok(())
@@ -67,20 +69,26 @@ impl Injection {
         match asks.needs().into_iter().find(|need| !capabilities.contains(need)) {
             Some(Capability::Replicas) => {
                 return Err(format!(
-                    "the target is the coordinator of a key, but {system} has none"
+                    "the target is the coordinator of a key, but {system} has no coordinators"
                 ));
             }
             Some(need) => {
-                return Err(format!("the target needs it, but {system} cannot {need}"));
+                return Err(format!(
+                    "cannot select the fault's target, because {system} cannot {need}"
+                ));
             }
             None => {}
         }
         match &self.when {
             None if asks.source => {
-                Err("the target is the `source` of an event, but the fault has no trigger; add a `when`, or change the target".into())
+                Err("the target `source` means the node that triggered the fault, but the fault \
+                     has no trigger; add a `when`, or change the target"
+                    .into())
             }
             Some(When::Operations { .. }) if asks.source => {
-                Err("the target is the `source` of an event, but `operations` does not belong to a node; change the target".into())
+                Err("the target `source` means the node that triggered the fault, but the trigger \
+                     `operations` is not tied to a node; change the target"
+                    .into())
             }
             _ => Ok(()),
         }

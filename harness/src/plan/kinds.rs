@@ -12,11 +12,13 @@ pub fn left_out(info: &FaultInfo, system: &SystemPlan, site: Site<'_>) -> Option
         let why = system.settings().disclaims_kind(info)?;
         let name = system.name();
         Some(format!(
-            "{name} does not claim to survive it with these settings: {why}; name it in `--faults` to inject it anyway"
+            "{name} does not claim to tolerate this fault with these settings, because {why}; \
+             list the fault in `--faults` to inject it anyway"
         ))
     };
     let lie = || {
-        let why = "no system claims to survive it; name it in `--faults` to inject it anyway";
+        let why =
+            "no system claims to tolerate this fault; list it in `--faults` to inject it anyway";
         info.is_beyond_promises().then(|| why.to_owned())
     };
     impossible(info, system, site).or_else(disclaimed).or_else(lie)
@@ -26,11 +28,13 @@ pub fn left_out(info: &FaultInfo, system: &SystemPlan, site: Site<'_>) -> Option
 pub fn impossible(info: &FaultInfo, system: &SystemPlan, site: Site<'_>) -> Option<String> {
     if info.mechanism == Mechanism::Commands {
         let is_own = system.settings().own_kinds().iter().any(|own| own.name == info.name);
-        return (!is_own).then(|| format!("{} does not define it", system.name()));
+        return (!is_own).then(|| format!("{} does not define this fault", system.name()));
     }
     if system.settings().is_elsewhere() {
         return Some(
-            "Squall's own faults need a sandbox, and this cluster runs outside of one; `[fault.NAME]` in the cluster file adds faults of yours"
+            "built-in faults work only on nodes that Squall starts in its sandbox, and this \
+             cluster runs outside it; define your own faults with `[fault.NAME]` in the cluster \
+             file"
                 .into(),
         );
     }
@@ -44,7 +48,7 @@ pub fn impossible(info: &FaultInfo, system: &SystemPlan, site: Site<'_>) -> Opti
     if !missing.is_empty() {
         let field =
             match system.settings().is_described() && info.needs.contains(&Capability::Leader) {
-                true => "; the field `leader` of the cluster file changes that",
+                true => "; set `leader` in the cluster file so that Squall can find the leader",
                 false => "",
             };
         return Some(format!("{} cannot {}{field}", system.name(), missing.join(" or ")));

@@ -43,7 +43,7 @@ mod tests {
             let text =
                 format!("squall_plan = 1\nseed = 7\n[system.{system}]\nnodes = {}", u32::MAX);
             let error = Plan::from_toml(&text).expect_err("too many nodes");
-            assert!(error.ends_with("a cluster has 1 to 100 nodes"), "{error}");
+            assert!(error.ends_with("the number of nodes must be between 1 and 100"), "{error}");
         }
     }
 

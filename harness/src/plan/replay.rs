@@ -192,6 +192,6 @@ mod tests {
                 .starts_with("injection 0: `struck`: unknown node `n9`")
         );
         plan.schedule[0].struck.as_mut().expect("it is").nodes = vec!["n2".into(), "n2".into()];
-        assert_eq!(plan.validate(), Err("injection 0: `struck`: `n2` is given twice".into()));
+        assert_eq!(plan.validate(), Err("injection 0: `struck`: `n2` is listed twice".into()));
     }
 }

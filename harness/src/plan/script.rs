@@ -9,27 +9,29 @@ use squall_workloads::{Argument, Function, Kind, Operation, Outcome, Requests, T
 
 use super::{OpenWorkload, Plan};
 
-/// One operation of one client.
+/// A single operation of one client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Scripted {
-    /// Number of the client, from 0.
+    /// Index of the client, starting at 0.
     pub client: u32,
-    /// When it begins, in microseconds since the load began; later if the one before takes longer.
+    /// When the operation is invoked, in microseconds since the workload started. The operation is
+    /// delayed if the client's previous operation is still running.
     pub at_us: u64,
-    /// What it does.
+    /// The type of operation.
     pub f: Word,
-    /// The object that it acts on.
+    /// The key of the object that the operation acts on.
     pub key: String,
-    /// The value to write or to add; a write without one is a delete.
+    /// The value to write or add. A write without a value is a delete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<i64>,
-    /// What a compare-and-set expects; missing: nothing was ever written.
+    /// The value that a compare-and-set expects. If omitted, it expects that the key was never
+    /// written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<i64>,
 }
 
-/// What an operation does to the kind of object that the workload is about.
+/// The type of an operation on one of the workload's objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Word {
@@ -37,7 +39,7 @@ pub enum Word {
     Read,
     /// Writes a register.
     Write,
-    /// Writes a register if it holds what is expected.
+    /// Compare-and-set: writes a register only if it holds the expected value.
     Cas,
     /// Adds to a counter or a set.
     Add,

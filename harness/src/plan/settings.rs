@@ -41,7 +41,8 @@ impl Plan {
         {
             fields.insert(FORMAT_OF_PLANS.into(), format);
         }
-        Plan::from_json(&settings.to_string())
-            .map_err(|error| usage(format!("the plan in this history: {error}"), ""))
+        Plan::from_json(&settings.to_string()).map_err(|error| {
+            usage(format!("cannot read the plan stored in this history: {error}"), "")
+        })
     }
 }

@@ -21,13 +21,13 @@ pub fn only_cuts(
         (
             site.topology.is_some() && is_kernel,
             "topology",
-            ", on the network `kernel`; use `--network switch`",
+            ", on `--network kernel`; use `--network switch`",
         ),
         (site.balancer, "balancer", ""),
         (overlay.is_some(), "overlay", ""),
     ];
     let (_, what, who_can) = has.iter().find(|(has, ..)| *has)?;
-    Some(format!("`{what}`: links can then only be cut, not degraded{who_can}"))
+    Some(format!("with `{what}`, links can only be cut, not degraded{who_can}"))
 }
 
 impl Plan {
@@ -50,13 +50,13 @@ impl Plan {
     pub(super) fn validate_spares(&self) -> Result<(), String> {
         if self.spares > SPARES_MAX {
             return Err(format!(
-                "`spares` is {}; a cluster has at most {SPARES_MAX} spare nodes",
+                "`spares` is {}, but a cluster may have at most {SPARES_MAX} spare nodes",
                 self.spares
             ));
         }
         if self.spares > 0 && !self.system.capabilities().contains(&Capability::Grow) {
             let (system, cannot) = (self.system.name(), Capability::Grow);
-            return Err(format!("`spares` is {}: {system} cannot {cannot}", self.spares));
+            return Err(format!("`spares` is {}, but {system} cannot {cannot}", self.spares));
         }
         Ok(())
     }
@@ -72,18 +72,22 @@ impl Plan {
             topology.check()?;
             topology.check_cluster(nodes)?;
             if self.has_latency() && self.network_kind() == NetworkKind::Kernel {
-                return Err("`latency_us`: the network `kernel` cannot delay packets between domains; use `switch`".into());
+                return Err(
+                    "`latency_us`: the network back end `kernel` cannot add latency between \
+                     failure domains; use `--network switch`"
+                        .into(),
+                );
             }
         }
         if self.has_bad_links() {
             let has = [
-                (self.balancer, "balancer", "behind it"),
-                (self.overlay.is_some(), "overlay", "below it"),
+                (self.balancer, "balancer", "behind a load balancer"),
+                (self.overlay.is_some(), "overlay", "below an overlay network"),
             ];
             if let Some((_, what, place)) = has.iter().find(|(has, ..)| *has) {
                 return Err(format!(
-                    "`{what}`: links {place} can only be cut (`partition`), not degraded; remove {}. All kinds outside \
-                     `--faults links` work, except `region-slow`",
+                    "`{what}`: links {place} can only be cut (`partition`), not degraded; remove \
+                     {}. All faults work except `region-slow` and those in `--faults links`",
                     self.kinds_of_bad_links().join(", ")
                 ));
             }
@@ -96,25 +100,31 @@ impl Plan {
         if let Some(why) = self.why_switch() {
             if self.balancer {
                 return Err(format!(
-                    "`balancer`: it needs NAT in the kernel, which the network `switch` does not have; leave out {why}"
+                    "`balancer`: the load balancer needs kernel NAT, which the network back end \
+                     `switch` does not support; remove {why}"
                 ));
             }
             if self.overlay.is_some() {
                 return Err(format!(
-                    "`overlay`: it needs the network `kernel`, as the network `switch` cannot see the packets in it; leave out {why}"
+                    "`overlay`: an overlay needs the network back end `kernel`, because `switch` \
+                     cannot inspect encapsulated packets; remove {why}"
                 ));
             }
         }
         if self.overlay.is_some() && self.balancer {
             return Err(
-                "`overlay`: the `balancer` is below it and cannot reach the nodes; use one of them"
+                "`overlay` and `balancer` cannot be used together, because the load balancer is \
+                 outside the overlay and cannot reach the nodes; remove one of them"
                     .into(),
             );
         }
         let overlaps = self.overlay.is_some()
             && self.topology.as_ref().is_some_and(|topology| topology.cidr.overlaps(OVERLAY));
         if overlaps {
-            return Err(format!("`cidr`: the overlay uses {OVERLAY}; choose another network"));
+            return Err(format!(
+                "`cidr` overlaps with {OVERLAY}, which the overlay network uses; choose another \
+                 address range"
+            ));
         }
         Ok(())
     }

@@ -90,31 +90,33 @@ fn a_word_that_lacks_its_value_is_told_to_take_one() {
         plan().to_toml()
     );
     let line = toml.lines().count();
-    let which = "`squall plan --schema` lists the values";
+    let which = "`squall plan --schema` lists the allowed values";
     assert_eq!(
         Plan::from_toml(&toml).unwrap_err(),
-        format!("line {line}, column 28: `one` needs a value: write `{{ one = … }}`; {which}")
+        format!("line {line}, column 28: `one` needs a value, as in `{{ one = … }}`; {which}")
     );
     let both =
         Plan::from_toml(&toml.replace("power =", "pause = { target = \"leader\" }, power ="))
             .unwrap_err();
     assert!(
-        both.starts_with(&format!("line {line}, column 9: expected one field here, found several")),
+        both.starts_with(&format!(
+            "line {line}, column 9: expected exactly one field here, found several"
+        )),
         "{both}"
     );
     let node = Plan::from_toml(&toml.replace("\"one\"", "{ one = \"node\" }")).unwrap_err();
-    assert!(node.contains("`node` needs a value: write `{ node = … }`"), "{node}");
+    assert!(node.contains("`node` needs a value, as in `{ node = … }`"), "{node}");
     assert_eq!(
         Plan::from_toml(&toml.replace("\"one\"", "{ one = \"leader\" }")).unwrap_err(),
         format!(
-            "line {}, column 1: injection 99: power: the target needs it, but quorum cannot report its leader",
+            "line {}, column 1: injection 99: power: cannot select the fault's target, because quorum cannot report its leader",
             line - 3
         )
     );
     let mut json: serde_json::Value = serde_json::from_str(&plan().to_json()).unwrap();
     json["schedule"][0]["fault"] = serde_json::json!({"power": {"hits": "one"}});
     let error = Plan::from_json(&json.to_string()).unwrap_err();
-    assert!(error.contains("`one` needs a value: write `{\"one\": …}`"), "{error}");
+    assert!(error.contains("`one` needs a value, as in `{\"one\": …}`"), "{error}");
 }
 
 #[test]
@@ -213,7 +215,7 @@ fn the_network_is_the_kernels_unless_something_needs_the_switch() {
     plan.network = Some(NetworkKind::Kernel);
     assert_eq!(
         plan.validate().unwrap_err(),
-        "`pcap`: only the network `switch` captures packets; use `--network switch`"
+        "`pcap`: packet capture needs the network back end `switch`; use `--network switch`"
     );
     plan.pcap = false;
     plan.requested = vec!["delay".into()];
@@ -230,7 +232,7 @@ fn the_network_is_the_kernels_unless_something_needs_the_switch() {
     plan.network = Some(NetworkKind::Kernel);
     assert_eq!(
         plan.validate().unwrap_err(),
-        "`before-packet`: only the network `switch` holds packets; leave out `network` to use it"
+        "`before-packet`: this trigger needs the network back end `switch`; remove `network` from the plan to select it automatically"
     );
     plan.network = None;
 }

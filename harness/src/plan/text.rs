@@ -36,7 +36,7 @@ impl Plan {
         let properties = schema.pointer_mut("/properties").and_then(Value::as_object_mut);
         properties.expect("the fields of a plan").insert(
             SCHEMA.into(),
-            json!({ "description": "Path of this schema, for editors. A run ignores it.", "type": "string" }),
+            json!({ "description": "Path of this schema, for use by editors. Squall ignores this field.", "type": "string" }),
         );
         codec::pretty(&schema) + "\n"
     }

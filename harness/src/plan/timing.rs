@@ -6,21 +6,22 @@ use serde::{Deserialize, Serialize};
 /// The last phase: everything is read once more.
 pub(crate) const FINAL: &str = "final";
 
-/// Lengths in milliseconds; the defaults are those of `--time 15s`.
+/// Durations in milliseconds. The defaults correspond to `--time 15s`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Timing {
-    /// Load without faults, before the storm.
+    /// Duration of the warm-up, in which the workload runs without faults.
     pub warm_up_ms: u64,
-    /// Load with faults; every injection is healed by its end.
+    /// Duration of the fault phase. Every fault is healed by the end of this phase.
     pub storm_ms: u64,
-    /// Load without faults, after the storm.
+    /// Duration of the recovery phase, in which the workload runs without faults again.
     pub recovery_ms: u64,
-    /// Deadline of one operation.
+    /// Timeout for a single operation.
     pub operation_timeout_ms: u64,
-    /// How long a started cluster may take to become ready.
+    /// How long the cluster may take to become ready after it is started.
     pub start_bound_ms: u64,
-    /// How long a healed cluster may take to become ready; also the bound of the final reads.
+    /// How long the cluster may take to become ready after all faults are healed. This is also the
+    /// time limit for the final reads.
     pub recovery_bound_ms: u64,
 }
 

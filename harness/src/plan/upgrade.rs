@@ -50,7 +50,8 @@ impl Upgrade {
     /// # Errors
     /// If its file cannot be read.
     pub(crate) fn in_folder(folder: &RunFolder) -> Result<Option<Upgrade>> {
-        stored::read(&folder.upgrade(), UPGRADE_FORMAT).context("read what is upgraded")
+        stored::read(&folder.upgrade(), UPGRADE_FORMAT)
+            .context("cannot read the run's upgrade settings")
     }
 
     /// The nodes' old program and how they change it.
@@ -135,7 +136,7 @@ pub(crate) fn add_restarts(plan: &mut Plan, and_back: bool) -> Result<(), String
         // The storm is two thirds of a run, or more.
         let least_s = (count * TURN_MS_MIN * 3 / 2).div_ceil(1_000) + 1;
         return Err(format!(
-            "{count} restarts, one after another, need more time; use `--time {least_s}s`"
+            "the run is too short for {count} consecutive restarts; use `--time {least_s}s`"
         ));
     }
     let first_id = plan.schedule.iter().map(|injection| injection.id + 1).max().unwrap_or(0);

@@ -123,7 +123,7 @@ fault = { kill = { target = "majority" } }
         assert_eq!(settings("r = 1"), (5, 3, 1, 2));
         let none = SHORT.replace("[system.raft]", "[system.quorum]\nr = 0");
         let error = Plan::from_toml(&none).expect_err("nobody replies");
-        assert!(error.contains("--r 0: a read waits for at least 1"), "{error}");
+        assert!(error.contains("--r 0: the read quorum must be between 1 and"), "{error}");
     }
 
     #[test]
@@ -177,7 +177,7 @@ fault = { kill = { target = "majority" } }
         let error = Plan::from_toml(&without).expect_err("nothing could be seen");
         assert_eq!(
             error,
-            "line 6, column 1: injection 0: `for_ms` is 0, but a `kill` must last to be verified; give it at least 1"
+            "line 6, column 1: injection 0: `for_ms` is 0, but a `kill` fault needs a duration so that its effect can be verified; set `for_ms` to at least 1"
         );
         let transfer =
             without.replace("kill = { target = \"majority\" }", "transfer = { target = \"any\" }");

@@ -14,7 +14,7 @@ use super::mixed::{MIXED, Mixed, OpenPart};
 use crate::client::final_reads::{Share, probes, shares, transaction_shares};
 use crate::systems::SystemPlan;
 
-/// What clients do, by name.
+/// The workload that clients run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum WorkloadPlan {
@@ -22,7 +22,7 @@ pub enum WorkloadPlan {
     Register(Options),
     /// Increments and reads of counters.
     Counter(Options),
-    /// Elements added to sets that are read whole.
+    /// Additions of elements to sets, and reads of whole sets.
     Set(Options),
     /// Transactions that read lists and append to them.
     ListAppend(Options),
@@ -34,11 +34,11 @@ pub enum WorkloadPlan {
     LongFork(Options),
     /// Transactions that read two keys and write one of them.
     WriteSkew(Options),
-    /// Elements that go into queues and come out.
+    /// Enqueues and dequeues of elements.
     Queue(Options),
     /// Locks that clients acquire and release.
     Lock(Options),
-    /// Several of these side by side.
+    /// Several workloads that run concurrently.
     Mixed(Mixed),
 }
 
@@ -262,7 +262,7 @@ impl WorkloadPlan {
         let (name, workload) = (system.name(), self.name());
         if self.transactions().is_some_and(TransactionKind::is_alone) {
             let able = system.settings().queues_and_locks();
-            return able.map_err(|why| format!("the workload `{workload}` does not fit: {why}"));
+            return able.map_err(|why| format!("cannot run the workload `{workload}`: {why}"));
         }
         if self.transactions().is_some() {
             let able = system.settings().transactions();
@@ -273,7 +273,8 @@ impl WorkloadPlan {
         match self.functions().into_iter().find(|f| !had.contains(f)) {
             None => Ok(()),
             Some(missing) => Err(format!(
-                "`{name}` does not support {missing:?}, which the workload `{workload}` needs"
+                "`{name}` does not support the operation {missing:?}, which the workload \
+                 `{workload}` needs"
             )),
         }
     }

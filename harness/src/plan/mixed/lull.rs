@@ -77,8 +77,9 @@ impl Lulled {
 
 impl Requests for Lulled {
     fn next(&mut self, now_ns: u64, last: Option<&Outcome>) -> Turn {
-        let left_out = std::mem::take(&mut self.has_left_out)
-            .then(|| Outcome::Failed(ErrorNote::new("lull", "it was not sent")));
+        let left_out = std::mem::take(&mut self.has_left_out).then(|| {
+            Outcome::Failed(ErrorNote::new("lull", "the request was skipped during a quiet period"))
+        });
         match self.inner.next(now_ns, left_out.as_ref().or(last)) {
             Turn::Ask(request) if !request.changes_nothing() && self.lulls.contain(now_ns) => {
                 self.has_left_out = true;

@@ -63,7 +63,7 @@ impl Strand {
     fn label(&self) -> String {
         let (name, options) = (self.workload.name(), self.workload.options());
         match (self.posted, options.cas_percent, options.deletes_percent) {
-            (true, ..) => format!("{name} at each node"),
+            (true, ..) => format!("{name} with clients pinned to nodes"),
             (_, 1.., _) => format!("{name} with compare-and-sets"),
             (_, _, 1..) => format!("{name} with deletes"),
             _ => name.to_owned(),
@@ -76,13 +76,13 @@ impl TryFrom<Vec<Strand>> for Mixed {
 
     fn try_from(strands: Vec<Strand>) -> Result<Mixed, String> {
         if strands.is_empty() {
-            return Err("`mixed` lists no workload".into());
+            return Err("`mixed` must list at least one workload".into());
         }
         if strands.iter().any(|strand| matches!(strand.workload, WorkloadPlan::Mixed(_))) {
-            return Err("`mixed` cannot be a part of itself".into());
+            return Err("a `mixed` workload cannot contain another `mixed` workload".into());
         }
         if strands.iter().any(|strand| strand.posted && strand.workload.objects().is_none()) {
-            return Err("`posted` goes with `register`, `counter` or `set`".into());
+            return Err("`posted` can be used only with `register`, `counter` or `set`".into());
         }
         Ok(Mixed(strands))
     }
@@ -122,7 +122,8 @@ impl JsonSchema for Mixed {
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let options = generator.subschema_for::<squall_workloads::Options>();
         let posted = json_schema!({
-            "description": "Clients that stay at their nodes: one half reads, the other one changes.",
+            "description": "A workload whose clients are pinned to their nodes: half of the clients read, \
+                 and the other half write.",
             "type": "object",
             "properties": {
                 "posted": { "type": "boolean" }, "register": options, "counter": options, "set": options,

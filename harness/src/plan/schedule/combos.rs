@@ -142,9 +142,12 @@ pub(super) fn draw(
     }
     match (schedule.is_empty(), all.is_empty()) {
         (false, _) => Ok(schedule),
-        (true, true) => Err(format!("no combination of faults fits {}", system.name())),
+        (true, true) => {
+            Err(format!("none of the fault combinations can be injected into {}", system.name()))
+        }
         (true, false) => Err(format!(
-            "the storm of {} ms has no room for a combination of faults; use a longer --time",
+            "the fault phase of {} ms is too short for any combination of faults; use a longer \
+             --time",
             timing.storm_ms
         )),
     }

@@ -124,7 +124,8 @@ pub fn draw(
     let periods = draw_hours(&mut times, timing, recipe, (slot_ms, rhythm));
     if recipe.all && periods.len() < recipe.kinds.len() {
         return Err(format!(
-            "the storm of {} ms has room for {} faults, but {} kinds are wanted; use a longer --time or a shorter --fault-every",
+            "the fault phase of {} ms has room for only {} faults, but {} kinds of faults were \
+             requested; use a longer --time or a shorter --fault-every",
             timing.storm_ms,
             periods.len(),
             recipe.kinds.len()
@@ -179,8 +180,8 @@ pub fn draw(
         }
         if schedule.len() > INJECTIONS_MAX {
             return Err(format!(
-                "a plan has at most {INJECTIONS_MAX} faults, but more fit into the storm of {} ms; use a longer --fault-every or a \
-                 shorter --time",
+                "a plan may have at most {INJECTIONS_MAX} faults, but the fault phase of {} ms \
+                 would have more; use a longer --fault-every or a shorter --time",
                 timing.storm_ms
             ));
         }

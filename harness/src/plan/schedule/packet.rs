@@ -11,18 +11,18 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_nemeses::link::CLIENTS;
 
-/// Which of the packets that carry a payload of TCP: no bare acknowledgement, and a large send is
-/// one.
+/// Selects the packet that triggers a fault. Only TCP packets with a payload count (bare
+/// acknowledgements do not), and a large send counts as one packet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NthPacket {
-    /// Which matching packet since the fault was armed; the first is 1.
+    /// Trigger on the nth matching packet after the fault is armed, counting from 1.
     #[serde(default = "super::when::first")]
     pub nth: u64,
-    /// The sender; by default any.
+    /// The sender of the packet. Defaults to any sender.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<End>,
-    /// The receiver; by default any.
+    /// The receiver of the packet. Defaults to any receiver.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<End>,
     /// Minimum size of the payload, in bytes.
@@ -30,17 +30,17 @@ pub struct NthPacket {
     pub min_bytes: Option<u64>,
 }
 
-/// An end of a packet's way.
+/// The sender or receiver of a packet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum End {
-    /// This node.
+    /// The node with this name.
     Node(String),
-    /// A node that says at that time that it is the leader.
+    /// A node that currently reports itself as the leader.
     Leader,
-    /// A node that does not say so, while another does.
+    /// A node that does not report itself as the leader, while another node does.
     Follower,
-    /// All clients, and the harness when it asks nodes for their status.
+    /// Any client, including Squall's own status requests to the nodes.
     Clients,
 }
 

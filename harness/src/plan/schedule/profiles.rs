@@ -50,7 +50,8 @@ pub const DEFAULT: &str = "storm";
 pub const PROFILES: &[Profile] = &[
     Profile {
         name: "storm",
-        about: "faults that every store should survive: partitions, kills, pauses, leader transfers, membership changes; the default",
+        about: "the default: faults that every store should tolerate (partitions, kills, pauses, \
+             leadership transfers, membership changes)",
         kinds: &["partition", "kill", "pause", "transfer", "membership"],
         aim: Aim::Drawn,
         every_ms: None,
@@ -70,7 +71,7 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "partitions",
-        about: "only partitions",
+        about: "network partitions only",
         kinds: &["partition"],
         aim: Aim::Drawn,
         every_ms: None,
@@ -100,7 +101,7 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "blackout",
-        about: "nodes lose power: what was not synced is gone, or only a part of it was written",
+        about: "nodes lose power, so unsynced writes are lost or only partly written",
         kinds: &["power", "torn"],
         aim: Aim::Drawn,
         every_ms: None,
@@ -133,7 +134,7 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "domains",
-        about: "loss of racks and spines; needs failure domains (`--topology`)",
+        about: "whole racks and spine switches fail; needs failure domains (`--topology`)",
         kinds: &["rack-down", "spine-cut"],
         aim: Aim::Drawn,
         every_ms: None,
@@ -143,7 +144,7 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "skew",
-        about: "the wall clocks of a minority of nodes jump, drift, strobe or freeze at once",
+        about: "the wall clocks of a minority of nodes jump, drift, strobe or freeze together",
         kinds: &["clock"],
         aim: Aim::Minority,
         every_ms: Some((1_800, 3_000)),
@@ -153,7 +154,7 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "leader-hunt",
-        about: "the current leader is cut off, killed, paused or slowed, again and again",
+        about: "the current leader is repeatedly isolated, killed, paused or slowed down",
         kinds: &["partition", "kill", "pause", "stutter", "cpu"],
         aim: Aim::Leader,
         // An election takes some 300 ms: the next leader has just begun.
@@ -164,7 +165,7 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "short-terms",
-        about: "each new leader is cut off, killed or paused soon after its election, under load",
+        about: "each new leader is isolated, killed or paused soon after its election, under load",
         kinds: &["partition", "kill", "pause"],
         aim: Aim::Leader,
         // Shorter than an election and the first entries of its leader.
@@ -175,7 +176,7 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "members",
-        about: "a member leaves or joins just after the leader was cut off",
+        about: "a member leaves or joins just after the leader is isolated",
         kinds: &["partition", "membership"],
         aim: Aim::Leader,
         every_ms: Some((500, 800)),
@@ -185,7 +186,8 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "crash-points",
-        about: "nodes lose power or are killed right before they write, sync or rename a file, at each such point, rare ones first",
+        about: "nodes lose power or are killed just before they write, sync or rename a file; covers \
+             each such crash point, the rarest first",
         kinds: &["power", "kill", "membership"],
         aim: Aim::CrashPoint,
         // Of pairs. Some stores need two seconds to serve again.
@@ -196,7 +198,8 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "combos",
-        about: "faults that come together: elections over slow links, a leader lost as a stale follower returns, a blackout after a failed sync",
+        about: "overlapping faults, such as an election over slow links, losing the leader as a \
+             stale follower returns, or power loss after a failed fsync",
         kinds: &[
             "partition",
             "kill",
@@ -219,7 +222,7 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "one-down",
-        about: "one node is down for the whole storm",
+        about: "one node is down for the whole fault phase",
         kinds: &["kill"],
         aim: Aim::OneNode,
         every_ms: None,
@@ -229,7 +232,8 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "all-down",
-        about: "all nodes lose power at once, so no replica has what another one lost",
+        about: "all nodes lose power at the same time, so lost writes cannot be recovered from \
+             another replica",
         kinds: &["power"],
         aim: Aim::All,
         every_ms: None,
@@ -239,7 +243,7 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "minority",
-        about: "a minority of nodes is killed or paused at once",
+        about: "a minority of nodes is killed or paused at the same time",
         kinds: &["kill", "pause"],
         aim: Aim::Minority,
         every_ms: Some((1_800, 3_000)),
@@ -249,7 +253,7 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "majority",
-        about: "so many nodes are killed or paused at once that no majority is left",
+        about: "enough nodes are killed or paused at the same time that no majority remains",
         kinds: &["kill", "pause"],
         aim: Aim::Majority,
         every_ms: Some((2_200, 3_400)),

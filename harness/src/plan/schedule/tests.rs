@@ -106,7 +106,7 @@ fn a_storm_too_short_for_its_kinds_is_refused() {
         ..Recipe::from(kinds(&["kill", "pause", "partition", "cpu"]))
     };
     let error = draw(1, (&raft(3), None), &Timing::of(20_000, 1_000), &recipe).unwrap_err();
-    assert!(error.starts_with("the storm of "), "{error}");
+    assert!(error.starts_with("the fault phase of "), "{error}");
     let unnamed = Recipe { all: false, ..recipe };
     let requested = plan(1, 3, unnamed).requested;
     assert_eq!(
@@ -253,7 +253,7 @@ fn a_fault_that_the_system_cannot_take_is_said_at_plan_time() {
             .expect("a system");
     assert_eq!(
         plan.validate().unwrap_err(),
-        "`requested` has `membership`: quorum cannot remove members and add them again"
+        "`requested` lists the fault `membership`: quorum cannot remove members and add them again"
     );
     plan.requested.clear();
     assert_eq!(
@@ -281,7 +281,7 @@ fn a_role_that_the_system_cannot_name_is_said_at_plan_time() {
     check(
         etcd(),
         "candidate".into(),
-        "injection 0: kill: the target needs it, but etcd cannot report its candidates",
+        "injection 0: kill: cannot select the fault's target, because etcd cannot report which nodes are election candidates",
     );
     let stranger = serde_json::json!({"newest": {"order": ["n1", "n9"]}});
     check(etcd(), stranger, "injection 0: unknown node `n9`; the nodes are n1, n2, n3");
@@ -305,13 +305,13 @@ fn a_target_that_nobody_can_be_is_said_at_plan_time() {
         raft(3),
         None,
         source,
-        "injection 0: kill: the target is the `source` of an event, but the fault has no trigger; add a `when`, or change the target",
+        "injection 0: kill: the target `source` means the node that triggered the fault, but the fault has no trigger; add a `when`, or change the target",
     );
     check(
         raft(3),
         Some(r#"{"operations":{"completed":5}}"#),
         source,
-        "injection 0: kill: the target is the `source` of an event, but `operations` does not belong to a node; change the target",
+        "injection 0: kill: the target `source` means the node that triggered the fault, but the trigger `operations` is not tied to a node; change the target",
     );
     check(raft(3), Some(r#"{"append":{}}"#), source, "");
     check(raft(3), Some(r#"{"leader-elected":{}}"#), r#"{"power":{"hits":{"one":"source"}}}"#, "");
@@ -319,7 +319,7 @@ fn a_target_that_nobody_can_be_is_said_at_plan_time() {
         raft(3),
         None,
         r#"{"partition":{"shape":{"isolate-one":{"target":"source"}}}}"#,
-        "injection 0: partition: the target is the `source` of an event, but the fault has no trigger; add a `when`, or change the target",
+        "injection 0: partition: the target `source` means the node that triggered the fault, but the fault has no trigger; add a `when`, or change the target",
     );
     let coordinator =
         r#"{"kill":{"target":{"coordinator":{"key_pick":3,"order":["n1","n2","n3"]}}}}"#;
@@ -329,13 +329,13 @@ fn a_target_that_nobody_can_be_is_said_at_plan_time() {
         raft(3),
         None,
         coordinator,
-        "injection 0: kill: the target is the coordinator of a key, but raft has none",
+        "injection 0: kill: the target is the coordinator of a key, but raft has no coordinators",
     );
     check(
         etcd,
         None,
         cut_coordinator,
-        "injection 0: partition: the target is the coordinator of a key, but etcd has none",
+        "injection 0: partition: the target is the coordinator of a key, but etcd has no coordinators",
     );
     check(quorum.clone(), None, coordinator, "");
     check(quorum, None, cut_coordinator, "");
@@ -348,9 +348,9 @@ fn a_target_that_nobody_can_be_is_said_at_plan_time() {
         let with = |order: &str, expected: &str| {
             check(raft(3), None, &fault.replace("ORDER", order), expected)
         };
-        with("[]", "injection 0: `order` is empty, so no node can be hit");
+        with("[]", "injection 0: `order` is empty, so no node can be targeted");
         with(r#"["n2","n9"]"#, "injection 0: unknown node `n9`; the nodes are n1, n2, n3");
-        with(r#"["n2","n2"]"#, "injection 0: n2, n2 names a node twice");
+        with(r#"["n2","n2"]"#, "injection 0: the list n2, n2 contains the same node twice");
         with(r#"["n2"]"#, "");
     }
 }
@@ -372,7 +372,7 @@ fn an_event_that_cannot_come_is_said_at_plan_time() {
     check(
         &etcd,
         r#"{"append":{}}"#,
-        "`append`: etcd writes no trace of it; use `before-fsync`, `before-packet` or `operations`, which work with every system",
+        "`append`: etcd does not report when it appends to its log; use `before-fsync`, `before-packet` or `operations`, which work with every system",
     );
     check(&etcd, r#"{"leader-elected":{}}"#, "");
     check(&etcd, r#"{"before-fsync":{"nth":9,"on":"leader"}}"#, "");
@@ -382,11 +382,19 @@ fn an_event_that_cannot_come_is_said_at_plan_time() {
     }}))
     .expect("a system");
     check(&quorum, r#"{"before-fsync":{}}"#, "");
-    check(&quorum, r#"{"before-fsync":{"on":"leader"}}"#, "`leader`: quorum has no leader");
+    check(
+        &quorum,
+        r#"{"before-fsync":{"on":"leader"}}"#,
+        "`leader`: the `quorum` store has no leader",
+    );
     check(&etcd, r#"{"operations":{"completed":500}}"#, "");
     check(&etcd, r#"{"before-packet":{"from":"leader","to":"follower","min_bytes":100}}"#, "");
     check(&quorum, r#"{"before-packet":{"nth":3,"from":"clients","to":{"node":"n2"}}}"#, "");
-    check(&quorum, r#"{"before-packet":{"to":"follower"}}"#, "`leader`: quorum has no leader");
+    check(
+        &quorum,
+        r#"{"before-packet":{"to":"follower"}}"#,
+        "`leader`: the `quorum` store has no leader",
+    );
     check(&etcd, r#"{"before-packet":{"nth":0}}"#, "`nth` is 0; counting starts at 1");
     check(
         &etcd,
@@ -396,7 +404,7 @@ fn an_event_that_cannot_come_is_said_at_plan_time() {
     check(
         &etcd,
         r#"{"before-packet":{"from":{"node":"n1"},"to":{"node":"n1"}}}"#,
-        "`before-packet`: sender and receiver are the same; name two different ones",
+        "`before-packet`: the sender and the receiver are the same; `from` and `to` must differ",
     );
 }
 

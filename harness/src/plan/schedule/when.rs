@@ -13,55 +13,56 @@ use serde::{Deserialize, Serialize};
 use super::packet::{End, NthPacket, Packet};
 use crate::systems::SystemPlan;
 
-/// An event to wait for.
+/// An event that triggers a fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum When {
-    /// A node becomes the leader. Other programs than Squall's own are polled for it, so the fault
-    /// comes a little later.
+    /// A node becomes the leader. Systems other than Squall's built-in stores are polled for this
+    /// event, so the fault is injected slightly later.
     LeaderElected(Nth),
-    /// A node has added an entry to its log, or a version to a value, but not made it durable or
-    /// told anybody.
+    /// A node has appended an entry to its log, or added a version to a value, but has not yet made
+    /// the change durable or sent it to anyone.
     Append(Nth),
-    /// A node calls fsync, and its disk holds the call, so that the written data is not durable
-    /// yet. Works with every program, as the data folder is then one of Squall's disks. A write
-    /// with `O_DSYNC` does not count.
+    /// A node calls fsync, and Squall blocks the call, so the written data is not yet durable.
+    /// Works with any program, because the data directory is placed on Squall's FUSE disk. Writes
+    /// with `O_DSYNC` do not trigger this event.
     BeforeFsync(Nth),
-    /// A node is about to write, sync, rename or remove a file, at a point where nodes were crashed
-    /// least often, and its disk holds the call. Rare points come first. Works as `before-fsync` does.
+    /// A node is about to write, sync, rename or remove a file, and Squall blocks the call. Squall
+    /// picks the crash point at which nodes have been crashed least often, and tries rare points
+    /// first. Uses the same mechanism as `before-fsync`.
     CrashPoint {},
-    /// A packet is about to enter its link, and the switch holds it and everything after it on its
-    /// connection. Works with every program, on the network `switch`.
+    /// A packet is about to be sent over a link, and Squall holds back that packet and all later
+    /// packets of its connection. Works with any program, and needs the network back end `switch`.
     BeforePacket(NthPacket),
-    /// This number of client operations have ended since the load began.
+    /// A given number of client operations have completed since the workload started.
     Operations {
-        /// How many.
+        /// The number of completed operations to wait for.
         completed: u64,
     },
 }
 
-/// Which of the events of a kind.
+/// Selects which occurrence of an event triggers the fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Nth {
-    /// Which event since the fault was armed; the first is 1.
+    /// Trigger on the nth event after the fault is armed, counting from 1.
     #[serde(default = "first")]
     pub nth: u64,
-    /// The node of the event; by default any.
+    /// The node on which the event must occur. Defaults to any node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on: Option<On>,
 }
 
-/// Where an event happens.
+/// The node on which an event occurs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum On {
-    /// On this node.
+    /// The node with this name.
     Node(String),
-    /// On a node that says at that time that it is the leader.
+    /// A node that currently reports itself as the leader.
     Leader,
-    /// On any other node.
+    /// Any node other than the leader.
     Follower,
 }
 
@@ -190,20 +191,21 @@ impl When {
         }
         match (self, system) {
             (When::LeaderElected(_), SystemPlan::Quorum(_)) => {
-                Err("`leader-elected`: quorum has no leader".into())
+                Err("`leader-elected`: the `quorum` store has no leader".into())
             }
             (_, SystemPlan::Quorum(_)) if self.has_roles() => {
                 let is_of_follower = self.which().is_some_and(|nth| nth.on == Some(On::Follower));
                 let word = if is_of_follower { "follower" } else { "leader" };
-                Err(format!("`{word}`: quorum has no leader"))
+                Err(format!("`{word}`: the `quorum` store has no leader"))
             }
             (When::BeforePacket(nth), _) if nth.is_to_itself() => {
-                Err("`before-packet`: sender and receiver are the same; name two different ones"
+                Err("`before-packet`: the sender and the receiver are the same; `from` and `to` \
+                     must differ"
                     .into())
             }
             (When::Append(_), SystemPlan::Etcd(_)) => Err(String::from(
-                "`append`: etcd writes no trace of it; use `before-fsync`, `before-packet` or `operations`, which work with every \
-                 system",
+                "`append`: etcd does not report when it appends to its log; use `before-fsync`, \
+                 `before-packet` or `operations`, which work with every system",
             )),
             _ => Ok(()),
         }
