@@ -70,16 +70,16 @@ catalogue! {
     /// Mount, uts and ipc namespaces, with a bind mount made inside.
     PrivateMounts = "private-mounts", Required, "mounts that only the run can see";
     /// mount_setattr(AT_RECURSIVE, RDONLY), Linux 5.12.
-    ReadOnlyTree = "read-only-tree", Required, "nodes cannot write to the host";
+    ReadOnlyTree = "read-only-tree", Required, "stop nodes from writing to the host";
     /// A tmpfs mounted inside.
     Tmpfs = "tmpfs", Required, "private /tmp, /run and /dev/shm per node";
     /// A pid namespace with a fresh /proc: masked /proc mounts of containers refuse the second
     /// half.
-    PidNamespace = "pid-namespace", Required, "processes end with the run; own /proc";
+    PidNamespace = "pid-namespace", Required, "end all processes with the run; private /proc";
     /// A network namespace with its loopback up.
     NetworkNamespace = "network-namespace", Required, "a separate network for each node";
     /// A veth pair whose peer is born in another namespace.
-    Veth = "veth", Required, "links between nodes and router";
+    Veth = "veth", Required, "links between the nodes and the router";
     /// net.ipv4.ip_forward written inside.
     Forwarding = "ip-forwarding", Required, "routing between nodes";
     /// pidfd_open, pidfd_send_signal and poll, Linux 5.3.
@@ -89,41 +89,41 @@ catalogue! {
     /// `iptables-nft-restore` loads a rule inside.
     IptablesNft = "iptables-nft", OneForPartitions, "partitions by iptables rules (nft variant)";
     /// A table, a forward chain and a drop rule by one netlink batch.
-    Nftables = "nftables", OneForPartitions, "partitions by nftables netlink, without a program";
+    Nftables = "nftables", OneForPartitions, "partitions by nftables, without external tools";
     /// Policy routing rules: a `blackhole` rule and a `goto` over it.
-    PolicyRules = "policy-rules", OneForPartitions, "partitions without a program or netfilter";
+    PolicyRules = "policy-rules", OneForPartitions, "partitions without netfilter or external tools";
     /// A balancer's rules in the nat table, and its flow table flushed.
     Nat = "nat", Optional, "a load balancer in front of the nodes";
     /// A VXLAN device with a peer, in an own network namespace.
     Vxlan = "vxlan", Optional, "an overlay network between nodes";
     /// The NFQUEUE target, and a queue bound to a socket.
-    Nfqueue = "nfqueue", Optional, "degraded links on `kernel` without netem";
+    Nfqueue = "nfqueue", Optional, "degraded links on `--network kernel` without netem";
     /// A TUN interface with virtio headers in an own network namespace.
-    Tun = "tun", Optional, "all link faults: the network `switch`";
+    Tun = "tun", Optional, "all link faults, on `--network switch`";
     /// The netem queueing discipline.
-    Netem = "netem", Optional, "degraded links on `kernel`";
+    Netem = "netem", Optional, "degraded links on `--network kernel`";
     /// The token bucket filter.
-    Tbf = "tbf", Optional, "bandwidth limits on `kernel`";
+    Tbf = "tbf", Optional, "bandwidth limits on `--network kernel`";
     /// The hierarchical token bucket.
     Htb = "htb", Optional, "a queue per link, for netem and tbf";
     /// The classifier-action qdisc.
-    Clsact = "clsact", Optional, "packet drop by BPF";
+    Clsact = "clsact", Optional, "dropping packets with BPF";
     /// A FUSE file system mounted inside, as far as it goes without a server.
     Fuse = "fuse", Optional, "disk faults: power loss, EIO, full disk, slow disk";
     /// A child traced, stopped and read.
-    Ptrace = "ptrace", Optional, "wall-clock faults, installed at exec";
+    Ptrace = "ptrace", Optional, "wall-clock faults, set up when a node starts";
     /// A time namespace with another monotonic base.
     TimeNamespace = "time-namespace", Optional, "a separate monotonic clock per node";
     /// `newuidmap`, `newgidmap` and the numbers that they may map.
-    OtherUsers = "other-users", Optional, "images that start as root and go on as another user";
+    OtherUsers = "other-users", Optional, "images that start as root and switch to another user";
     /// A version 1 cgroup made, joined and removed.
     CgroupV1 = "cgroup-v1", Optional, "CPU and memory limits, freezer (v1)";
     /// A version 2 cgroup made, joined and removed.
     CgroupV2 = "cgroup-v2", Optional, "CPU and memory limits, freezer (v2)";
     /// The `linux.uml` binary.
-    UserModeLinux = "user-mode-linux", Optional, "tests of netem links under a second kernel";
+    UserModeLinux = "user-mode-linux", Optional, "testing netem links in a User Mode Linux kernel";
     /// The `etcd` binary.
-    Etcd = "etcd", Optional, "the store etcd";
+    Etcd = "etcd", Optional, "running tests against etcd";
 }
 
 impl Feature {

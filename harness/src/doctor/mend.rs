@@ -26,7 +26,7 @@ pub(super) struct Explanation {
     pub(super) mends: Vec<Mend>,
 }
 
-const ROOT_NEEDS_NONE: &str = "or run as root, which does not need it";
+const ROOT_NEEDS_NONE: &str = "or run as root, which does not need user namespaces";
 
 /// Explains one failure.
 pub(super) fn explain(mechanism: Feature, failure: &Failure, host: &Host) -> Explanation {
@@ -39,7 +39,9 @@ pub(super) fn explain(mechanism: Feature, failure: &Failure, host: &Host) -> Exp
     }
     let (reason, mends) = match failure.stage {
         Stage::TimedOut => (format!("timed out: {}", failure.step), Vec::new()),
-        Stage::NoAnswer => (format!("the test gave no answer: {}", cause(failure)), Vec::new()),
+        Stage::NoAnswer => {
+            (format!("the probe returned no result: {}", cause(failure)), Vec::new())
+        }
         Stage::Absent => {
             (format!("{} is missing", failure.step), packages::absent(mechanism, host))
         }
@@ -95,14 +97,17 @@ fn refused(mechanism: Feature, failure: &Failure, host: &Host) -> Vec<Mend> {
     match mechanism {
         Feature::UserNamespace if forbidden || errno == Some(Errno::ENOSYS) => user_namespace(host),
         Feature::UserNamespace => as_root(
-            "this kernel has no user namespaces (CONFIG_USER_NS); root does not need them",
+            "this kernel does not support user namespaces (CONFIG_USER_NS); running as root does \
+             not need them",
             host,
         ),
         // Only a fall-back: what helps stands at the user namespace.
         Feature::PlainNamespaces => Vec::new(),
         Feature::PidNamespace if failure.step == MOUNT_PROC && forbidden => covered_proc(host),
         Feature::Tun if forbidden => device("/dev/net/tun", host),
-        Feature::Fuse if forbidden && failure.step.starts_with("open") => device("/dev/fuse", host),
+        Feature::Fuse if forbidden && failure.step.starts_with("cannot open") => {
+            device("/dev/fuse", host)
+        }
         Feature::Ptrace if forbidden => ptrace(host),
         Feature::CgroupV1 | Feature::CgroupV2 => cgroup(mechanism, failure, forbidden, host),
         Feature::ReadOnlyTree if errno == Some(Errno::ENOSYS) && !host.seccomp_filter => {
@@ -136,12 +141,13 @@ fn refused(mechanism: Feature, failure: &Failure, host: &Host) -> Vec<Mend> {
         Feature::Htb if unknown => extra_module("CONFIG_NET_SCH_HTB", "sch_htb", host),
         Feature::Clsact if unknown => extra_module("CONFIG_NET_SCH_INGRESS", "sch_ingress", host),
         Feature::OtherUsers if failure.step.starts_with("/etc/sub") => vec![mend(
-            "the user needs numbers that belong to nobody else",
+            "your user needs a range of subordinate user and group IDs",
             sudo("usermod --add-subuids 100000-165535 --add-subgids 100000-165535 $USER", host),
         )],
-        _ if forbidden && host.seccomp_filter => {
-            container_flags("a seccomp filter blocks it (the default profile of containers)", host)
-        }
+        _ if forbidden && host.seccomp_filter => container_flags(
+            "a seccomp filter blocks this feature (as the default container profile does)",
+            host,
+        ),
         _ => Vec::new(),
     }
 }
@@ -164,8 +170,8 @@ fn namespace_kind(step: &str) -> Option<&'static str> {
 fn namespace_limit(kind: &str, host: &Host) -> Mend {
     let setting = format!("user.max_{kind}_namespaces");
     let why = match host.max_user_namespaces {
-        Some(0) if kind == "user" => format!("{setting}=0 disables them"),
-        _ => format!("the limit {setting} is reached, here or in an outer user namespace"),
+        Some(0) if kind == "user" => format!("{setting}=0 disables user namespaces"),
+        _ => format!("the limit {setting} has been reached, in this or a parent user namespace"),
     };
     mend(why, sudo(&format!("sysctl -w {setting}=15000"), host))
 }
@@ -183,7 +189,7 @@ fn user_namespace(host: &Host) -> Vec<Mend> {
     }
     if host.unprivileged_userns_clone == Some(0) && !host.is_root() {
         mends.push(mend(
-            "kernel.unprivileged_userns_clone=0 disables them",
+            "kernel.unprivileged_userns_clone=0 disables unprivileged user namespaces",
             sudo("sysctl -w kernel.unprivileged_userns_clone=1", host),
         ));
     }
@@ -192,7 +198,8 @@ fn user_namespace(host: &Host) -> Vec<Mend> {
     }
     if host.seccomp_filter {
         mends.extend(container_flags(
-            "a seccomp filter blocks unshare and mount (the default profile of Docker and Podman)",
+            "a seccomp filter blocks unshare and mount (as the default profile of Docker and \
+             Podman does)",
             host,
         ));
     }
@@ -225,7 +232,7 @@ fn apparmor_profile(host: &Host) -> Option<Mend> {
     let command = format!(
         "printf '{profile}' | sudo tee /etc/apparmor.d/squall && sudo apparmor_parser -r /etc/apparmor.d/squall"
     );
-    Some(mend("or allow only this program", command))
+    Some(mend("or allow user namespaces for Squall only", command))
 }
 
 fn as_root(why: &str, host: &Host) -> Vec<Mend> {
@@ -243,10 +250,11 @@ fn program(host: &Host) -> &str {
 fn container_flags(why: &str, host: &Host) -> Vec<Mend> {
     if host.container.as_deref() == Some("kubernetes") {
         let command = "kubectl patch …: securityContext: {privileged: true}".to_owned();
-        return vec![mend(format!("{why}; in the pod's specification"), command)];
+        return vec![mend(format!("{why}; change the pod spec"), command)];
     }
     let engine = engine(host);
-    let condition = if host.container.is_some() { "" } else { "; if this is a container" };
+    let condition =
+        if host.container.is_some() { "" } else { "; if Squall is running in a container" };
     let single = "--cap-add SYS_ADMIN --cap-add NET_ADMIN --security-opt seccomp=unconfined --security-opt apparmor=unconfined";
     let rest = format!("--security-opt {} --device /dev/fuse --device /dev/net/tun", unmask(host));
     vec![
@@ -271,13 +279,15 @@ fn unmask(host: &Host) -> &'static str {
 /// cover hides (mount_namespaces(7)).
 fn covered_proc(host: &Host) -> Vec<Mend> {
     if host.container.is_some() {
-        let why = "the container hides parts of /proc, so the kernel does not allow a new /proc";
+        let why =
+            "the container masks parts of /proc, so the kernel does not allow mounting a new /proc";
         return vec![mend(why, format!("{} run --security-opt {} …", engine(host), unmask(host)))];
     }
     if host.covered_proc.is_empty() {
         return Vec::new();
     }
-    let why = "something is mounted over parts of /proc, so the kernel does not allow a new /proc";
+    let why =
+        "other mounts cover parts of /proc, so the kernel does not allow mounting a new /proc";
     vec![mend(why, sudo(&format!("umount {}", host.covered_proc.join(" ")), host))]
 }
 
@@ -292,7 +302,7 @@ pub(super) fn device(path: &str, host: &Host) -> Vec<Mend> {
         Vec::new()
     } else {
         vec![mend(
-            format!("ordinary users cannot open {path}"),
+            format!("unprivileged users cannot open {path}"),
             sudo(&format!("chmod 0666 {path}"), host),
         )]
     }
@@ -301,11 +311,11 @@ pub(super) fn device(path: &str, host: &Host) -> Vec<Mend> {
 fn ptrace(host: &Host) -> Vec<Mend> {
     match host.ptrace_scope {
         Some(3) => vec![mend(
-            "kernel.yama.ptrace_scope=3 blocks it until the next boot",
+            "kernel.yama.ptrace_scope=3 blocks ptrace until the next boot",
             sudo("sysctl -w kernel.yama.ptrace_scope=1 # after a reboot", host),
         )],
         Some(2) => vec![mend(
-            "kernel.yama.ptrace_scope=2 blocks it",
+            "kernel.yama.ptrace_scope=2 blocks ptrace",
             sudo("sysctl -w kernel.yama.ptrace_scope=1", host),
         )],
         _ if host.container.is_some() => vec![mend(
@@ -323,7 +333,7 @@ fn cgroup(mechanism: Feature, failure: &Failure, forbidden: bool, host: &Host) -
     if host.container.is_some() || failure.errno == Some(Errno::EROFS as i32) {
         let flags = "--cgroupns=private --privileged";
         return vec![mend(
-            "the container's control groups are read-only",
+            "the container's cgroups are read-only",
             format!("{} run {flags} …", engine(host)),
         )];
     }
@@ -333,12 +343,9 @@ fn cgroup(mechanism: Feature, failure: &Failure, forbidden: bool, host: &Host) -
     if mechanism == Feature::CgroupV2 {
         let command =
             format!("systemd-run --user --scope -p Delegate=yes {} doctor", program(host));
-        return vec![mend(
-            "the control group of this session is not delegated to the user",
-            command,
-        )];
+        return vec![mend("this login session's cgroup is not delegated to your user", command)];
     }
-    as_root("only root can use control groups of version 1", host)
+    as_root("only root can use cgroup v1", host)
 }
 
 /// The command, with `sudo` unless that is us.

@@ -79,9 +79,9 @@ pub fn command_for(mechanism: Feature, options: &Options) -> Option<String> {
 /// Says what refuses, if links cannot even be cut.
 pub fn link_abilities(options: &Options) -> Result<Abilities, String> {
     match supervise::run_one(probe::LINKS, options) {
-        ProbeOutcome::Works { detail } => {
-            codec::from_json(&detail).map_err(|error| format!("cannot test links: {error}"))
-        }
+        ProbeOutcome::Works { detail } => codec::from_json(&detail).map_err(|error| {
+            format!("cannot probe which link faults this machine supports: {error}")
+        }),
         ProbeOutcome::Fails(failure) => Err(failure.to_string()),
     }
 }

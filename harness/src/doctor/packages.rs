@@ -24,7 +24,7 @@ pub(super) fn absent(mechanism: Feature, host: &Host) -> Vec<Mend> {
                 alpine,
                 arch: "iptables",
             };
-            ("iptables is not installed", packages, "install the package iptables")
+            ("iptables is not installed", packages, "install the iptables package")
         }
         Feature::Etcd => {
             let packages = Packages {
@@ -112,14 +112,14 @@ pub(super) fn newer_kernel(what: &str, since: &str, host: &Host) -> Vec<Mend> {
 /// The module is part of every distribution's base kernel and only has to be loaded.
 pub(super) fn modules(option: &str, names: &[&str], host: &Host) -> Vec<Mend> {
     if host.has_modules || host.container.is_some() {
-        let place = if host.container.is_some() { " (on the host of the container)" } else { "" };
+        let place = if host.container.is_some() { " (on the container's host)" } else { "" };
         return vec![mend(
-            format!("the kernel module is perhaps not loaded{place}"),
+            format!("the kernel module may not be loaded{place}"),
             sudo(&format!("modprobe -a {}", names.join(" ")), host),
         )];
     }
     vec![mend(
-        format!("this kernel was built without {option} and has no modules"),
+        format!("this kernel was built without {option} and does not support loadable modules"),
         format!("boot a kernel with {option}"),
     )]
 }
@@ -129,7 +129,7 @@ pub(super) fn extra_module(option: &str, name: &str, host: &Host) -> Vec<Mend> {
     if !host.has_modules && host.container.is_none() {
         return modules(option, &[name], host);
     }
-    let place = if host.container.is_some() { " (on the host of the container)" } else { "" };
+    let place = if host.container.is_some() { " (on the container's host)" } else { "" };
     let package = match host.distribution {
         Distribution::Ubuntu => Some("apt-get install linux-modules-extra-$(uname -r)"),
         Distribution::Fedora => Some("dnf install kernel-modules-extra-$(uname -r)"),
@@ -138,10 +138,10 @@ pub(super) fn extra_module(option: &str, name: &str, host: &Host) -> Vec<Mend> {
     let load = sudo(&format!("modprobe {name}"), host);
     match package {
         Some(package) => vec![mend(
-            format!("{name} is in an extra package{place}"),
+            format!("the kernel module {name} must be installed from a separate package{place}"),
             format!("{} && {load}", sudo(package, host)),
         )],
-        None => vec![mend(format!("the kernel module {name} is perhaps not loaded{place}"), load)],
+        None => vec![mend(format!("the kernel module {name} may not be loaded{place}"), load)],
     }
 }
 

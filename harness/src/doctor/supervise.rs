@@ -155,7 +155,10 @@ impl Running {
             .process_group(0)
             .spawn();
         let mut child = spawned.map_err(|error| Answer {
-            outcome: no_answer(Failure::io(format!("start {}", options.exe.display()), &error)),
+            outcome: no_answer(Failure::io(
+                format!("cannot start {}", options.exe.display()),
+                &error,
+            )),
             took: started.elapsed(),
         })?;
         let stdout = Stream::new(child.stdout.take().map(OwnedFd::from));
@@ -212,7 +215,7 @@ impl Running {
                 Ok(None) if started.elapsed() < REAPED_WITHIN => {
                     std::thread::sleep(Duration::from_millis(1))
                 }
-                Ok(None) => return "cannot be killed".to_owned(),
+                Ok(None) => return "the probe process cannot be killed".to_owned(),
                 Err(error) => return error.to_string(),
             }
         }
@@ -246,7 +249,7 @@ impl Stream {
 }
 
 fn timed_out(limit: Duration) -> ProbeOutcome {
-    let step = format!("no answer within {} ms", limit.as_millis());
+    let step = format!("no result within {} ms", limit.as_millis());
     ProbeOutcome::Fails(Failure { stage: Stage::TimedOut, step, errno: None, said: String::new() })
 }
 
@@ -258,7 +261,7 @@ fn no_answer(mut failure: Failure) -> ProbeOutcome {
 /// The last line that a failed child wrote, without control characters.
 fn last_line(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
-    let line = text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no answer");
+    let line = text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no output");
     line.chars().filter(|c| !c.is_control()).take(200).collect()
 }
 
@@ -310,7 +313,7 @@ mod tests {
         for failure in failures(answers) {
             assert_eq!(
                 (failure.stage, failure.step.as_str()),
-                (Stage::TimedOut, "no answer within 500 ms")
+                (Stage::TimedOut, "no result within 500 ms")
             );
         }
         for pid in std::fs::read_to_string(pids).unwrap().lines() {

@@ -13,7 +13,7 @@ const TEXT_BYTES_MAX: u64 = 4 << 20;
 /// Most entries of an archive: a file or two for each layer.
 const ENTRIES_MAX: usize = 10_000;
 
-const UNREADABLE: &str = "it is not a tar archive, as `docker save` writes one";
+const UNREADABLE: &str = "the file is not a tar archive in the format of `docker save`";
 
 /// A saved image.
 pub(super) enum Archive {
@@ -42,18 +42,18 @@ impl Archive {
         if path.is_dir() {
             return Ok(Archive::Folder(path.to_owned()));
         }
-        let file = File::open(path).with_context(|| format!("open {}", path.display()))?;
+        let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
         let mut archive = tar::Archive::new(BufReader::new(file));
         let mut places = HashMap::new();
         for entry in archive.entries_with_seek().context(UNREADABLE)? {
             let entry = entry.context(UNREADABLE)?;
-            let name = plain(&entry.path().context("read a name in it")?);
+            let name = plain(&entry.path().context("cannot read a file name in the archive")?);
             let place = match entry.header().entry_type() {
                 EntryType::Regular | EntryType::Continuous => {
                     Place::Bytes { from: entry.raw_file_position(), length: entry.size() }
                 }
                 EntryType::Symlink | EntryType::Link => {
-                    let target = entry.link_name().context("read a link in it")?;
+                    let target = entry.link_name().context("cannot read a link in the archive")?;
                     let target = target.unwrap_or_default();
                     let beside = Path::new(&name).parent().unwrap_or(Path::new(""));
                     let is_link = entry.header().entry_type() == EntryType::Symlink;
@@ -63,7 +63,10 @@ impl Archive {
             };
             places.insert(name, place);
             if places.len() > ENTRIES_MAX {
-                bail!("it holds more than {ENTRIES_MAX} files, so it is not a saved image");
+                bail!(
+                    "the archive contains more than {ENTRIES_MAX} files, so it is not a saved \
+                     image"
+                );
             }
         }
         Ok(Archive::Tar { path: path.to_owned(), places })
@@ -85,8 +88,10 @@ impl Archive {
         let (file, length) = match self {
             Archive::Folder(folder) => {
                 let path = folder.join(plain(Path::new(name)));
-                let file = File::open(&path).with_context(|| format!("open {}", path.display()))?;
-                let length = file.metadata().context("ask for its length")?.len();
+                let file =
+                    File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
+                let length =
+                    file.metadata().context("cannot read the size of a file in the image")?.len();
                 (file, length)
             }
             Archive::Tar { path, places } => {
@@ -97,10 +102,10 @@ impl Archive {
                     place = places.get(target);
                 }
                 let Some(Place::Bytes { from, length }) = place else {
-                    bail!("`{name}` is missing in it");
+                    bail!("the archive does not contain `{name}`");
                 };
-                let mut file = File::open(path).context("open it again")?;
-                file.seek(SeekFrom::Start(*from)).context("seek in it")?;
+                let mut file = File::open(path).context("cannot reopen the archive")?;
+                file.seek(SeekFrom::Start(*from)).context("cannot seek in the archive")?;
                 (file, *length)
             }
         };
@@ -114,10 +119,10 @@ impl Archive {
     pub(super) fn text(&self, name: &str) -> Result<Vec<u8>> {
         let (mut blob, length) = self.blob(name)?;
         if length > TEXT_BYTES_MAX {
-            bail!("`{name}` has {length} bytes, which is too much for a manifest");
+            bail!("`{name}` is too large for a manifest ({length} bytes)");
         }
         let mut text = Vec::new();
-        blob.read_to_end(&mut text).with_context(|| format!("read `{name}`"))?;
+        blob.read_to_end(&mut text).with_context(|| format!("cannot read `{name}`"))?;
         Ok(text)
     }
 }

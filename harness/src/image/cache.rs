@@ -70,13 +70,16 @@ impl Cache {
             Some(text) => text.to_str().and_then(|text| text.parse().ok()).filter(|size| *size > 0),
         };
         let size = size.ok_or_else(|| {
-            usage(format!("{SIZE_VARIABLE} is not a whole number above 0"), "write `20` for 20 GB")
+            usage(
+                format!("{SIZE_VARIABLE} must be a positive integer"),
+                "the value is in gigabytes, for example `20` for 20 GB",
+            )
         })?;
         let made = fs::create_dir_all(&folder).and_then(|()| folder.canonicalize());
         let folder = made.map_err(|error| {
             usage(
-                format!("cannot use the cache {}: {error}", folder.display()),
-                format!("choose another folder by {FOLDER_VARIABLE}=DIR"),
+                format!("cannot use the cache directory {}: {error}", folder.display()),
+                format!("choose another directory with {FOLDER_VARIABLE}=DIR"),
             )
         })?;
         Ok(Cache::of(folder, size.saturating_mul(GB)))
@@ -108,20 +111,22 @@ impl Cache {
         make: impl FnOnce(&Path, &mut Room) -> Result<Image>,
     ) -> Result<Unpacked> {
         let folder = self.folder.join(key);
-        let lock = self.lock(key, FlockOperation::LockShared)?.context("wait for the cache")?;
+        let lock = self.lock(key, FlockOperation::LockShared)?.context("cannot lock the cache")?;
         if let Some(unpacked) = Unpacked::at(&folder) {
             return Ok(keep(lock, unpacked));
         }
         drop(lock);
-        let lock = self.lock(key, FlockOperation::LockExclusive)?.context("wait for the cache")?;
+        let lock =
+            self.lock(key, FlockOperation::LockExclusive)?.context("cannot lock the cache")?;
         // Another process may have made it meanwhile.
         if Unpacked::at(&folder).is_none() {
             // What may not fit at all takes nobody's place before that is known.
             self.make_room(if expected_bytes > self.bytes_max { 0 } else { expected_bytes })?;
             self.fill(key, make).map_err(|error| self.explain(error))?;
         }
-        flock(&lock, FlockOperation::LockShared).context("share the lock of an image")?;
-        let unpacked = Unpacked::at(&folder).context("find the image that was unpacked")?;
+        flock(&lock, FlockOperation::LockShared)
+            .context("cannot take a shared lock on the cached image")?;
+        let unpacked = Unpacked::at(&folder).context("cannot find the unpacked image")?;
         let unpacked = keep(lock, unpacked);
         self.make_room(0)?;
         Ok(unpacked)
@@ -134,11 +139,12 @@ impl Cache {
         remove(&new)?;
         // One of an earlier boot.
         remove(&place)?;
-        fs::create_dir_all(new.join(ROOT)).context("make a folder for the image")?;
+        fs::create_dir_all(new.join(ROOT)).context("cannot create a directory for the image")?;
         if !self.in_place {
             // Its programs may be set-user-ID root.
             let own = fs::Permissions::from_mode(0o700);
-            fs::set_permissions(&new, own).context("close the folder of the image to others")?;
+            fs::set_permissions(&new, own)
+                .context("cannot restrict the permissions of the image directory")?;
         }
         let made = make(&new, &mut Room::of(self.bytes_max)).and_then(|image| {
             if self.in_place {
@@ -146,8 +152,9 @@ impl Cache {
                 return complete(&new, &kept);
             }
             let kept = Kept { boot: boot(), has_owners: has_other_users(), image };
-            fs::write(new.join(IMAGE), codec::pretty(&kept)).context("write about the image")?;
-            fs::rename(&new, &place).context("name the image")
+            fs::write(new.join(IMAGE), codec::pretty(&kept))
+                .context("cannot write the image's metadata")?;
+            fs::rename(&new, &place).context("cannot move the unpacked image into place")
         });
         if made.is_err() {
             remove(&new)?;
@@ -165,13 +172,19 @@ impl Cache {
         };
         if error.is::<TooLarge>() {
             let (size, next) = (self.bytes_max / GB, 2 * self.bytes_max / GB);
-            let message = format!("it is larger than {size} GB, which the cache may hold");
-            return usage(message, format!("allow more by {SIZE_VARIABLE}={next}"));
+            let message = format!("the unpacked files exceed the cache size limit of {size} GB");
+            return usage(message, format!("raise the limit with {SIZE_VARIABLE}={next}"));
         }
         if error.chain().any(is_full) {
             return usage(
-                format!("the disk of the cache {} is full", self.folder.display()),
-                format!("make room there, or choose another folder by {FOLDER_VARIABLE}=DIR"),
+                format!(
+                    "the disk that holds the cache directory {} is full",
+                    self.folder.display()
+                ),
+                format!(
+                    "free some space on that disk, or choose another directory with \
+                     {FOLDER_VARIABLE}=DIR"
+                ),
             );
         }
         error
@@ -182,11 +195,11 @@ impl Cache {
         let path = self.folder.join(format!("{key}.lock"));
         loop {
             let open = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
-            let file = open.with_context(|| format!("open {}", path.display()))?;
+            let file = open.with_context(|| format!("cannot open {}", path.display()))?;
             match flock(&file, how) {
                 Err(Errno::WOULDBLOCK) => return Ok(None),
                 Err(Errno::INTR) => continue,
-                locked => locked.context("lock an image of the cache")?,
+                locked => locked.context("cannot lock a cached image")?,
             }
             // Who removes an image removes its lock, too.
             let (held, named) = (file.metadata(), fs::metadata(&path));
@@ -200,8 +213,8 @@ impl Cache {
     /// fits; and whatever a killed process left.
     fn make_room(&self, bytes: u64) -> Result<()> {
         let mut images = Vec::new();
-        for entry in fs::read_dir(&self.folder).context("read the cache")? {
-            let path = entry.context("read the cache")?.path();
+        for entry in fs::read_dir(&self.folder).context("cannot read the cache directory")? {
+            let path = entry.context("cannot read the cache directory")?.path();
             let key = path.file_stem().and_then(OsStr::to_str).unwrap_or_default().to_owned();
             // Another program's: each image of Squall's has its lock.
             if !path.with_extension("lock").is_file() {
@@ -235,7 +248,8 @@ impl Cache {
         }
         images.sort();
         let mut held: u64 = images.iter().map(|(_, _, bytes)| bytes).sum();
-        let free = rustix::fs::statvfs(&self.folder).context("ask for the room of the cache")?;
+        let free = rustix::fs::statvfs(&self.folder)
+            .context("cannot determine the free space for the cache")?;
         let mut free = free.f_bavail.saturating_mul(free.f_frsize);
         for (_, key, size) in images {
             if held.saturating_add(bytes) <= self.bytes_max && free >= bytes {
@@ -246,7 +260,8 @@ impl Cache {
                 // A killed removal leaves what others remove.
                 let gone = self.folder.join(format!("{key}.new"));
                 remove(&gone)?;
-                fs::rename(self.folder.join(&key), &gone).context("take an image away")?;
+                fs::rename(self.folder.join(&key), &gone)
+                    .context("cannot evict an image from the cache")?;
                 remove(&gone)?;
                 remove_lock(&self.folder.join(format!("{key}.lock")))?;
                 (held, free) = (held - size, free.saturating_add(size));
@@ -291,12 +306,14 @@ pub(crate) fn for_another_machine(unpacked: &Unpacked) -> (PathBuf, String) {
 
 /// Says that an entry is complete, once its files are on the disk.
 fn complete(folder: &Path, kept: &Kept) -> Result<()> {
-    let disk = File::open(folder).context("open the folder of the release")?;
-    rustix::fs::syncfs(&disk).context("write the release to the disk")?;
+    let disk = File::open(folder).context("cannot open the release's directory")?;
+    rustix::fs::syncfs(&disk).context("cannot sync the release to disk")?;
     let new = folder.join("image.new");
-    fs::write(&new, codec::pretty(kept)).context("write about the release")?;
-    File::open(&new).and_then(|file| file.sync_all()).context("write about the release")?;
-    fs::rename(&new, folder.join(IMAGE)).context("complete the release")
+    fs::write(&new, codec::pretty(kept)).context("cannot write the release's metadata")?;
+    File::open(&new)
+        .and_then(|file| file.sync_all())
+        .context("cannot write the release's metadata")?;
+    fs::rename(&new, folder.join(IMAGE)).context("cannot mark the cached release as complete")
 }
 
 fn stored(folder: &Path) -> Option<Kept> {
@@ -309,7 +326,7 @@ fn boot() -> String {
 }
 
 fn remove_lock(path: &Path) -> Result<()> {
-    fs::remove_file(path).with_context(|| format!("remove {}", path.display()))
+    fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))
 }
 
 fn remove(folder: &Path) -> Result<()> {

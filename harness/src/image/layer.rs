@@ -57,7 +57,7 @@ pub(crate) struct TooLarge;
 
 impl std::fmt::Display for TooLarge {
     fn fmt(&self, text: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        text.write_str("the image is larger than the cache may be")
+        text.write_str("the image exceeds the cache size limit")
     }
 }
 
@@ -79,12 +79,12 @@ impl<R: Read> Read for Hashed<R> {
 
 /// A blob as the tar archive that it holds.
 pub(super) fn uncompressed<'a>(mut blob: impl BufRead + 'a) -> Result<Box<dyn Read + 'a>> {
-    let begin = blob.fill_buf().context("read its beginning")?;
+    let begin = blob.fill_buf().context("cannot read the start of the archive")?;
     Ok(match begin {
         [0x1f, 0x8b, ..] => Box::new(MultiGzDecoder::new(blob)),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => {
-            Box::new(ruzstd::decoding::StreamingDecoder::new(blob).context("read its zstd header")?)
-        }
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(
+            ruzstd::decoding::StreamingDecoder::new(blob).context("cannot read the zstd header")?,
+        ),
         _ => Box::new(blob),
     })
 }
@@ -108,7 +108,10 @@ pub(super) fn apply(
     let rest = std::io::copy(&mut layer, &mut std::io::sink());
     let found = hex(&layer.hash.finalize());
     if rest.is_err() || found != sha256 {
-        bail!("it is damaged: the layer {} has another hash", &sha256[..sha256.len().min(12)]);
+        bail!(
+            "the image is corrupt: layer {} does not match its hash",
+            &sha256[..sha256.len().min(12)]
+        );
     }
     applied
 }
@@ -117,8 +120,8 @@ fn apply_entries(layer: &mut impl Read, tree: &mut Tree, room: &mut Room) -> Res
     let mut own = HashSet::new();
     let mut archive = tar::Archive::new(layer);
     let mut buffer = vec![0; 1 << 17];
-    for entry in archive.entries().context("read a layer")? {
-        let mut entry = entry.context("read a layer")?;
+    for entry in archive.entries().context("cannot read a layer")? {
+        let mut entry = entry.context("cannot read a layer")?;
         let name = entry.path_bytes().into_owned();
         let shown = || format!("`{}`", String::from_utf8_lossy(&name));
         let path = inside(&name).with_context(shown)?;
@@ -147,7 +150,7 @@ fn apply_entry(
     room.take_file()?;
     let header = entry.header();
     let about = About {
-        mode: header.mode().context("read its mode")?,
+        mode: header.mode().context("cannot read the file mode")?,
         uid: header.uid().unwrap_or(0),
         gid: header.gid().unwrap_or(0),
         modified_s: header.mtime().ok().and_then(|time| i64::try_from(time).ok()).unwrap_or(0),
@@ -155,12 +158,12 @@ fn apply_entry(
     match kind {
         EntryType::Directory => tree.make_folder(&path, &about)?,
         EntryType::Symlink => {
-            let target = entry.link_name_bytes().context("it is a link to nothing")?.into_owned();
+            let target = entry.link_name_bytes().context("the link has no target")?.into_owned();
             tree.make_link(&path, &target, &about)?;
         }
         EntryType::Link => {
-            let target = entry.link_name_bytes().context("it is a link to nothing")?;
-            let target = inside(&target).context("where it links to")?;
+            let target = entry.link_name_bytes().context("the link has no target")?;
+            let target = inside(&target).context("invalid link target")?;
             tree.make_name(&path, &target)?;
         }
         EntryType::Fifo => tree.make_pipe(&path, &about)?,
@@ -196,7 +199,7 @@ fn take_away(
         return Ok(());
     }
     if matches!(gone, b"" | b"." | b"..") {
-        bail!("it takes nothing away that has a name");
+        bail!("the whiteout entry does not name a file to remove");
     }
     let path = folder.join(std::ffi::OsStr::from_bytes(gone));
     if own.contains(&path) { empty(tree, &path, own) } else { tree.remove(&path) }
@@ -216,18 +219,22 @@ fn empty(tree: &mut Tree, folder: &Path, own: &HashSet<PathBuf>) -> Result<()> {
 }
 
 fn capability_of(entry: &mut Entry<'_, impl Read>) -> Result<Option<Vec<u8>>> {
-    let Some(more) = entry.pax_extensions().context("read more about it")? else { return Ok(None) };
+    let Some(more) =
+        entry.pax_extensions().context("cannot read the file's extended attributes")?
+    else {
+        return Ok(None);
+    };
     let found = more.flatten().find(|field| field.key() == Ok(CAPABILITY));
     Ok(found.map(|field| field.value_bytes().to_owned()))
 }
 
 fn fill(from: &mut impl Read, to: &mut File, room: &mut Room, buffer: &mut [u8]) -> Result<()> {
     loop {
-        let count = from.read(buffer).context("read it")?;
+        let count = from.read(buffer).context("cannot read the file from the layer")?;
         if count == 0 {
             return Ok(());
         }
         room.take_bytes(count)?;
-        to.write_all(&buffer[..count]).context("write it")?;
+        to.write_all(&buffer[..count]).context("cannot write the file")?;
     }
 }

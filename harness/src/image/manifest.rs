@@ -45,24 +45,38 @@ impl Manifest {
         } else if archive.has("index.json") {
             of_oci(archive)?
         } else if archive.has("repositories") {
-            bail!("it was saved by a Docker older than 1.10; save it again by a newer one");
+            bail!(
+                "the image was saved by a Docker version older than 1.10; save it again with a \
+                 newer version"
+            );
         } else {
-            bail!("it holds neither `manifest.json` nor `index.json`, so it is not a saved image");
+            bail!(
+                "neither `manifest.json` nor `index.json` was found, so this is not a saved image"
+            );
         };
         let text = archive.text(&config)?;
         let id = hex(&Sha256::digest(&text));
         // Both layouts name a configuration by its hash.
         if !config.trim_end_matches(".json").ends_with(&id) {
-            bail!("it is damaged: `{config}` does not have the hash in its name");
+            bail!(
+                "the image is corrupt: the contents of `{config}` do not match the hash in its \
+                 name"
+            );
         }
-        let config: Value = serde_json::from_slice(&text).context("read the configuration")?;
+        let config: Value =
+            serde_json::from_slice(&text).context("cannot parse the image configuration")?;
         check_machine(&config)?;
         let hashes = texts(&config["rootfs"]["diff_ids"]);
         if hashes.len() != blobs.len() {
-            bail!("it is damaged: it has {} layers and {} hashes", blobs.len(), hashes.len());
+            bail!(
+                "the image is corrupt: it has {} layers but {} layer hashes",
+                blobs.len(),
+                hashes.len()
+            );
         }
         let layers = blobs.into_iter().zip(hashes).map(|(blob, hash)| {
-            let sha256 = hash.strip_prefix("sha256:").context("a layer has no SHA-256")?.to_owned();
+            let sha256 =
+                hash.strip_prefix("sha256:").context("a layer has no SHA-256 hash")?.to_owned();
             Ok(Layer { blob, sha256 })
         });
         Ok(Manifest { id, layers: layers.collect::<Result<_>>()?, config: read(&config["config"]) })
@@ -76,9 +90,13 @@ fn of_docker(archive: &Archive) -> Result<(String, Vec<String>)> {
     let [image] = images else {
         let names: Vec<String> =
             images.iter().flat_map(|image| texts(&image["RepoTags"])).collect();
-        bail!("it holds {} images ({}); save one alone", images.len(), names.join(", "));
+        bail!(
+            "the archive contains {} images ({}); save a single image",
+            images.len(),
+            names.join(", ")
+        );
     };
-    let config = image["Config"].as_str().context("`manifest.json` names no `Config`")?;
+    let config = image["Config"].as_str().context("`manifest.json` has no `Config` field")?;
     Ok((config.to_owned(), texts(&image["Layers"])))
 }
 
@@ -102,17 +120,17 @@ fn of_oci(archive: &Archive) -> Result<(String, Vec<String>)> {
         let fitting: Vec<&&Value> = images.iter().filter(fits).collect();
         let next = match fitting[..] {
             [image] => blob_of(image)?,
-            [] if images.is_empty() => bail!("`index.json` names no image"),
+            [] if images.is_empty() => bail!("`index.json` does not list any image"),
             [] => {
                 let machines =
                     images.iter().filter_map(|it| it["platform"]["architecture"].as_str());
                 bail!("{}", other_machine(&machines.collect::<Vec<_>>().join(", ")));
             }
-            _ => bail!("it holds {} images; save one alone", fitting.len()),
+            _ => bail!("the archive contains {} images; save a single image", fitting.len()),
         };
         index = json(archive, &next)?;
     }
-    bail!("`index.json` leads to no image")
+    bail!("`index.json` does not lead to an image manifest")
 }
 
 /// Where a blob is that is named by its hash. The hash of a manifest is checked by that of the
@@ -123,14 +141,14 @@ fn blob_of(descriptor: &Value) -> Result<String> {
         Some((kind, hash)) if hash.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
             Ok(format!("blobs/{kind}/{hash}"))
         }
-        _ => bail!("`{digest}` is not a hash"),
+        _ => bail!("`{digest}` is not a valid digest"),
     }
 }
 
 fn check_machine(config: &Value) -> Result<()> {
     let (system, machine) = (config["os"].as_str(), config["architecture"].as_str());
     if let Some(other) = system.filter(|system| !system.is_empty() && *system != "linux") {
-        bail!("it is for {other}, and nodes run on Linux");
+        bail!("the image is built for {other}, but nodes run on Linux");
     }
     match machine.filter(|machine| !machine.is_empty() && *machine != architecture()) {
         Some(other) => bail!("{}", other_machine(other)),
@@ -141,7 +159,8 @@ fn check_machine(config: &Value) -> Result<()> {
 fn other_machine(found: &str) -> String {
     let own = architecture();
     format!(
-        "it is for {found}, and this machine is {own}; build or pull it with `--platform linux/{own}`"
+        "the image is built for {found}, but this machine is {own}; build or pull the image with \
+         `--platform linux/{own}`"
     )
 }
 
@@ -165,7 +184,7 @@ fn read(config: &Value) -> Config {
 }
 
 fn json(archive: &Archive, name: &str) -> Result<Value> {
-    serde_json::from_slice(&archive.text(name)?).with_context(|| format!("read `{name}`"))
+    serde_json::from_slice(&archive.text(name)?).with_context(|| format!("cannot parse `{name}`"))
 }
 
 fn texts(list: &Value) -> Vec<String> {

@@ -57,12 +57,16 @@ fn find(cache: &Cache, word: &str, beside: &Path) -> Result<Unpacked> {
     } else if is_name(word) && !word.ends_with(".tar") {
         of_engine(cache, word)
     } else {
-        Err(usage("this file is missing", "write one by `docker save NAME -o FILE.tar`"))
+        Err(usage(
+            "the file does not exist",
+            "create an image archive with `docker save NAME -o FILE.tar`",
+        ))
     };
     opened.map_err(|error| {
         let hint = error.downcast_ref::<UsageError>().map(UsageError::hint);
-        let hint = hint
-            .unwrap_or("build or pull it again, and save it anew: `docker save NAME -o FILE.tar`");
+        let hint = hint.unwrap_or(
+            "rebuild or pull the image, then save it again with `docker save NAME -o FILE.tar`",
+        );
         usage(format!("image {word}: {error:#}"), hint.to_owned())
     })
 }
@@ -93,19 +97,19 @@ fn of_file(cache: &Cache, name: &str, path: &Path) -> Result<Unpacked> {
         });
     }
     // What a compressed archive holds is seen only by reading it all, so it is known as a file.
-    let data = path.metadata().context("look at it")?;
+    let data = path.metadata().context("cannot read the archive's file metadata")?;
     let stamp =
         (data.dev(), data.ino(), data.size(), data.mtime_nsec(), data.ctime(), data.ctime_nsec());
     let key = hex(&Sha256::digest(format!("{path:?} {stamp:?}")));
     cache.image(&key, 2 * data.size(), |folder, room| {
         announce(&format!("unpacking the image {name}"));
         let saved = folder.join(SAVED);
-        let file = File::open(path).context("open it")?;
+        let file = File::open(path).context("cannot open the archive")?;
         let mut archive = uncompressed(BufReader::with_capacity(1 << 17, file))?;
-        let mut to = File::create(&saved).context("write it into the cache")?;
+        let mut to = File::create(&saved).context("cannot write the archive to the cache")?;
         let limit = room.bytes;
         let bytes = std::io::copy(&mut archive.by_ref().take(limit), &mut to)
-            .context("uncompress it into the cache")?;
+            .context("cannot decompress the archive into the cache")?;
         if bytes == limit {
             return Err(layer::TooLarge.into());
         }
@@ -123,7 +127,7 @@ fn of_engine(cache: &Cache, name: &str) -> Result<Unpacked> {
             Err(Refusal::Missing) => continue,
             Err(Refusal::Said(why)) => {
                 first.get_or_insert(engine);
-                refusals.push(format!("{engine} does not hand it out: {why}"));
+                refusals.push(format!("{engine} cannot provide the image: {why}"));
                 continue;
             }
         };
@@ -132,12 +136,13 @@ fn of_engine(cache: &Cache, name: &str) -> Result<Unpacked> {
         let is_hash = id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         let key = if is_hash { id.to_owned() } else { hex(&Sha256::digest(id)) };
         return cache.image(&key, 0, |folder, room| {
-            announce(&format!("taking the image {name} out of {engine}"));
+            announce(&format!("exporting the image {name} from {engine}"));
             let saved = folder.join(SAVED);
-            let to = saved.to_str().context("the path of the cache is not UTF-8")?;
+            let to =
+                saved.to_str().context("the path of the cache directory is not valid UTF-8")?;
             ask(engine, &["save", "--output", to, name]).map_err(|refusal| match refusal {
-                Refusal::Missing => anyhow!("`{engine}` is gone"),
-                Refusal::Said(why) => anyhow!("`{engine} save` fails: {why}"),
+                Refusal::Missing => anyhow!("`{engine}` is no longer available"),
+                Refusal::Said(why) => anyhow!("`{engine} save` failed: {why}"),
             })?;
             unpack_saved(name, &saved, folder, room)
         });
@@ -146,13 +151,16 @@ fn of_engine(cache: &Cache, name: &str) -> Result<Unpacked> {
         Some(engine) => usage(
             refusals.join("; "),
             format!(
-                "`{engine} images` lists those that are here; a file of `docker save` works, too"
+                "run `{engine} images` to list the local images, or specify an archive from \
+                 `docker save`"
             ),
         ),
         None => usage(
-            "a file of this name is missing, and so are `docker` and `podman`, which might know it",
+            "no file has this name, and neither `docker` nor `podman` is installed to look it up \
+             as an image name",
             format!(
-                "where it is known, type `docker save {name} -o image.tar`, and name that file"
+                "on a machine that has the image, run `docker save {name} -o image.tar`, then \
+                 specify that file"
             ),
         ),
     })
@@ -184,7 +192,7 @@ fn unpack_saved(name: &str, saved: &Path, folder: &Path, room: &mut Room) -> Res
     let archive = Archive::open(saved)?;
     let manifest = Manifest::read(&archive)?;
     let image = unpack(name, &archive, manifest, folder, room)?;
-    std::fs::remove_file(saved).context("remove the archive")?;
+    std::fs::remove_file(saved).context("cannot remove the temporary archive")?;
     Ok(image)
 }
 
@@ -206,7 +214,9 @@ fn unpack(
 
 fn is_compressed(path: &Path) -> Result<bool> {
     let mut begin = [0; 4];
-    let count = File::open(path).and_then(|mut file| file.read(&mut begin)).context("read it")?;
+    let count = File::open(path)
+        .and_then(|mut file| file.read(&mut begin))
+        .context("cannot read the archive")?;
     let begin = &begin[..count];
     Ok(begin.starts_with(&[0x1f, 0x8b]) || begin == ZSTD)
 }

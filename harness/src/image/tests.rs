@@ -128,7 +128,9 @@ fn the_cache_removes_only_its_own_and_only_for_what_may_fit() {
     assert_eq!(first.metadata().unwrap().mode() & 0o077, 0, "others do not reach its programs");
     cache::forget_all_in(&place.at("cache"));
     save_one("large.tar", 50_000);
-    assert!(place.find("large.tar").unwrap_err().to_string().contains("larger"));
+    assert!(
+        place.find("large.tar").unwrap_err().to_string().contains("exceed the cache size limit")
+    );
     assert!(first.is_dir());
     save_one("second.tar", 26_000);
     place.find("second.tar").unwrap();
@@ -211,13 +213,13 @@ fn every_layout_and_compression_gives_the_same_files() {
 #[test]
 fn what_leads_outside_is_refused_and_writes_nothing() {
     let place = Place::new();
-    let outside = "this path leads outside";
+    let outside = "the path points outside";
     let said = place.refusal(&[("../evil", 0o644, 0, Bytes(b"x"))]);
     assert!(said.contains("`../evil`") && said.contains(outside), "{said}");
     let said = place.refusal(&[("a", 0o644, 0, Name("../../../etc/passwd"))]);
     assert!(said.contains(outside), "{said}");
     let said = place.refusal(&[(".wh...", 0o644, 0, Bytes(b""))]);
-    assert!(said.contains("takes nothing away"), "{said}");
+    assert!(said.contains("does not name a file to remove"), "{said}");
     // A link is followed as it will be by the nodes: below the root of the image.
     let target = place.at("target");
     std::fs::create_dir(&target).unwrap();
@@ -243,14 +245,14 @@ fn a_file_that_is_not_an_image_for_this_machine_is_refused_with_the_cause() {
     let whole = std::fs::read(place.at("other.tar")).unwrap();
     std::fs::write(place.at("cut.tar"), &whole[..700]).unwrap();
     for (name, cause) in [
-        ("damaged.tar", "has another hash"),
-        ("other.tar", "it is for riscv64"),
+        ("damaged.tar", "does not match its hash"),
+        ("other.tar", "is built for riscv64"),
         ("other", "--platform linux/"),
         ("text.tar", "not a tar archive"),
         ("empty.tar", "not a saved image"),
         ("cut.tar", "not a"),
-        ("missing.tar", "this file is missing"),
-        ("-rm", "this file is missing"),
+        ("missing.tar", "the file does not exist"),
+        ("-rm", "the file does not exist"),
     ] {
         let error = place.find(name).expect_err("it cannot be used").to_string();
         assert!(error.starts_with(&format!("image {name}: ")) && error.contains(cause), "{error}");
@@ -284,7 +286,7 @@ fn the_image_whose_last_use_is_longest_ago_makes_room_and_one_in_use_stays() {
     let d = place.find("d.tar").unwrap();
     assert!(!b.folder.exists() && a.folder.is_dir() && d.folder.is_dir());
     let error = place.find("large.tar").unwrap_err();
-    assert!(error.to_string().contains("larger than"), "{error}");
+    assert!(error.to_string().contains("exceed the cache size limit"), "{error}");
     let hint = error.downcast_ref::<UsageError>().unwrap().hint();
     assert!(hint.contains("SQUALL_CACHE_GB="), "{hint}");
 }

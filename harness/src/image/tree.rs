@@ -38,7 +38,7 @@ impl Tree {
     pub(crate) fn open(root: &Path, owners: bool) -> Result<Tree> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let root = rustix::fs::open(root, flags, Mode::empty())
-            .with_context(|| format!("open {}", root.display()))?;
+            .with_context(|| format!("cannot open {}", root.display()))?;
         Ok(Tree { root, owners, last: None })
     }
 
@@ -83,7 +83,7 @@ impl Tree {
                 Err(Errno::NOENT) => {
                     match rustix::fs::mkdirat(&folder, name, Mode::from_raw_mode(0o755)) {
                         Err(Errno::EXIST) => {
-                            let why = format!("/{} is a link that leads nowhere", done.display());
+                            let why = format!("/{} is a dangling symbolic link", done.display());
                             return Err(io::Error::new(io::ErrorKind::NotFound, why));
                         }
                         made => made?,
@@ -124,20 +124,19 @@ impl Tree {
     /// Removes what is there, however much it is.
     pub(super) fn remove(&mut self, path: &Path) -> Result<()> {
         let (Some(above), Some(name)) = (path.parent(), path.file_name()) else {
-            bail!("it is the root of the image");
+            bail!("cannot remove the root directory of the image");
         };
         // It may be the folder in which the last file was written.
         self.last = None;
         let parent = match self.folder(above) {
             Err(Errno::NOENT | Errno::NOTDIR) => return Ok(()),
-            found => found.context("open the folder that holds it")?,
+            found => found.context("cannot open the parent directory")?,
         };
         match rustix::fs::unlinkat(&parent, name, AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => Ok(()),
-            Err(Errno::ISDIR | Errno::PERM) => {
-                std::fs::remove_dir_all(shown(&parent).join(name)).context("remove a folder")
-            }
-            Err(error) => Err(error).context("remove a file"),
+            Err(Errno::ISDIR | Errno::PERM) => std::fs::remove_dir_all(shown(&parent).join(name))
+                .context("cannot remove a directory"),
+            Err(error) => Err(error).context("cannot remove a file"),
         }
     }
 
@@ -145,9 +144,9 @@ impl Tree {
     pub(super) fn names(&self, path: &Path) -> Result<Vec<OsString>> {
         let folder = match self.find(path, OFlags::NOFOLLOW) {
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(Vec::new()),
-            found => found.context("open a folder")?,
+            found => found.context("cannot open a directory")?,
         };
-        let entries = std::fs::read_dir(shown(&folder)).context("read a folder")?;
+        let entries = std::fs::read_dir(shown(&folder)).context("cannot read a directory")?;
         entries.map(|entry| Ok(entry?.file_name())).collect()
     }
 
@@ -161,7 +160,8 @@ impl Tree {
         let (parent, name) = self.parent(path)?;
         if !Tree::is_folder(&parent, &name) {
             self.remove(path)?;
-            rustix::fs::mkdirat(&parent, &name, Mode::from_raw_mode(0o700)).context("make it")?;
+            rustix::fs::mkdirat(&parent, &name, Mode::from_raw_mode(0o700))
+                .context("cannot create the file or directory")?;
         }
         self.describe(&parent, &name, about)
     }
@@ -184,7 +184,7 @@ impl Tree {
             }
             opened => opened,
         };
-        let mut file = File::from(opened.context("make it")?);
+        let mut file = File::from(opened.context("cannot create the file or directory")?);
         fill(&mut file)?;
         self.describe(&parent, &name, about)?;
         if let Some(capability) = capability.filter(|_| self.owners) {
@@ -200,10 +200,10 @@ impl Tree {
     }
 
     pub(super) fn make_link(&mut self, path: &Path, target: &[u8], about: &About) -> Result<()> {
-        let target = CString::new(target).context("read where it leads")?;
+        let target = CString::new(target).context("invalid link target")?;
         let (parent, name) = self.parent(path)?;
         self.remove(path)?;
-        rustix::fs::symlinkat(target.as_c_str(), &parent, &name).context("make a link")?;
+        rustix::fs::symlinkat(target.as_c_str(), &parent, &name).context("cannot create a link")?;
         self.own(&parent, &name, about)
     }
 
@@ -216,8 +216,8 @@ impl Tree {
         }
         self.remove(path)?;
         match rustix::fs::linkat(&from, &file, &parent, &name, AtFlags::empty()) {
-            Err(Errno::NOENT) => bail!("it is a link to {}, which is missing", of.display()),
-            made => made.context("make a link"),
+            Err(Errno::NOENT) => bail!("the link's target {} does not exist", of.display()),
+            made => made.context("cannot create a link"),
         }
     }
 
@@ -225,7 +225,7 @@ impl Tree {
         let (parent, name) = self.parent(path)?;
         self.remove(path)?;
         rustix::fs::mknodat(&parent, &name, FileType::Fifo, Mode::from_raw_mode(0o600), 0)
-            .context("make a pipe")?;
+            .context("cannot create a named pipe")?;
         self.describe(&parent, &name, about)
     }
 
@@ -237,11 +237,11 @@ impl Tree {
         let own = 0o600 | if about.mode & 0o111 == 0 { 0 } else { 0o100 };
         let mode = if self.owners { about.mode & 0o7777 } else { about.mode & 0o777 | own };
         rustix::fs::chmodat(parent, name, Mode::from_raw_mode(mode), AtFlags::empty())
-            .context("set its mode")?;
+            .context("cannot set the file mode")?;
         let time = Timespec { tv_sec: about.modified_s, tv_nsec: 0 };
         let times = Timestamps { last_access: time, last_modification: time };
         rustix::fs::utimensat(parent, name, &times, AtFlags::SYMLINK_NOFOLLOW)
-            .context("set its time")
+            .context("cannot set the modification time")
     }
 
     fn own(&self, parent: &OwnedFd, name: &OsStr, about: &About) -> Result<()> {
@@ -251,7 +251,7 @@ impl Tree {
         let id = |id: u64| u32::try_from(id).ok().filter(|_| id < IDS).unwrap_or(NOBODY);
         let (uid, gid) = (Uid::from_raw(id(about.uid)), Gid::from_raw(id(about.gid)));
         rustix::fs::chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)
-            .context("set its owner")
+            .context("cannot set the file owner")
     }
 }
 
@@ -269,7 +269,7 @@ pub(super) fn inside(path: &[u8]) -> Result<PathBuf> {
     for name in path.split(|byte| *byte == b'/') {
         match name {
             b"" | b"." => {}
-            b".." => bail!("this path leads outside of the image"),
+            b".." => bail!("the path points outside the image"),
             name => names.push(OsString::from_vec(name.to_vec())),
         }
     }

@@ -97,7 +97,7 @@ fn probe() -> Result<(), String> {
     let part = |name| answer["fails"][name].as_str().unwrap_or_default();
     Err(match (part("stage"), part("step"), part("said")) {
         ("absent", program, _) => format!("`{program}` is missing"),
-        (_, step, "") => format!("{step} is refused"),
+        (_, step, "") => format!("the step `{step}` failed"),
         (_, _, said) => said.to_owned(),
     })
 }
@@ -117,7 +117,7 @@ impl std::fmt::Display for Refusal {
     fn fmt(&self, text: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Refusal::Missing(program) => write!(text, "`{program}` is missing"),
-            Refusal::NoRange(file, user) => write!(text, "{file} has no line for {user}"),
+            Refusal::NoRange(file, user) => write!(text, "{file} has no entry for the user {user}"),
             Refusal::Said(said) => text.write_str(said),
         }
     }
@@ -149,14 +149,14 @@ pub(crate) fn enter() -> Result<(), Refusal> {
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(said("start /bin/sh"))?;
+        .map_err(said("cannot start /bin/sh"))?;
     let entered = nix::sched::unshare(CloneFlags::CLONE_NEWUSER);
     let mut go = mapper.stdin.take().expect("stdin was asked to be a pipe");
     if entered.is_ok() {
-        go.write_all(b"go\n").map_err(said("tell the map writer"))?;
+        go.write_all(b"go\n").map_err(said("cannot notify the process that writes the ID maps"))?;
     }
     drop(go);
-    let mapped = mapper.wait_with_output().map_err(said("wait for newuidmap"))?;
+    let mapped = mapper.wait_with_output().map_err(said("cannot wait for newuidmap"))?;
     entered.map_err(|error| Refusal::Said(format!("unshare(NEWUSER): {}", error.desc())))?;
     if !mapped.status.success() {
         let words = String::from_utf8_lossy(&mapped.stderr);

@@ -102,10 +102,13 @@ impl Release {
             };
             let has = self.programs();
             let hint = match &has[..] {
-                [] => "name another package".to_owned(),
-                has => format!("it has {}", has.join(", ")),
+                [] => "specify another package".to_owned(),
+                has => format!("the package contains these programs: {}", has.join(", ")),
             };
-            return Err(usage(format!("{}: it does not have {wanted}", self.spec), hint));
+            return Err(usage(
+                format!("{}: the package does not contain {wanted}", self.spec),
+                hint,
+            ));
         };
         if self.spec.source == Source::Debian {
             self.check_libraries(&program)?;
@@ -151,8 +154,15 @@ impl Release {
             return Ok(());
         }
         Err(usage(
-            format!("{}: it needs {}, which this machine lacks", self.spec, missing.join(", ")),
-            format!("take it from conda-forge, or type `apt-get install {}`", self.spec.name),
+            format!(
+                "{}: the package needs shared libraries that are missing on this machine: {}",
+                self.spec,
+                missing.join(", ")
+            ),
+            format!(
+                "use a conda-forge package instead, or run `apt-get install {}`",
+                self.spec.name
+            ),
         ))
     }
 }

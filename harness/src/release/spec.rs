@@ -53,11 +53,16 @@ impl Spec {
     /// # Errors
     /// A usage error that shows how it is written.
     pub(super) fn read(word: &str) -> Result<Spec> {
-        let wrong =
-            |what: &str| usage(format!("{word}: {what}"), "write it as `conda:postgresql=12.3`");
+        let wrong = |what: &str| {
+            usage(
+                format!("{word}: {what}"),
+                "use the form SOURCE:NAME=VERSION, such as `conda:postgresql=12.3`",
+            )
+        };
         let (source, rest) = word.split_once(':').unwrap_or_default();
         let source = Source::ALL.into_iter().find(|known| known.word() == source);
-        let source = source.ok_or_else(|| wrong("it is not from `conda`, `pypi` or `debian`"))?;
+        let source = source
+            .ok_or_else(|| wrong("the package source must be `conda`, `pypi` or `debian`"))?;
         let (name, version) = match rest.split_once('=') {
             Some((name, version)) => (name, Some(version.trim_start_matches('='))),
             None => (rest, None),
@@ -67,10 +72,10 @@ impl Spec {
                 && text.chars().all(|it| it.is_ascii_alphanumeric() || more.contains(it))
         };
         if !is_plain(name, "._-+") {
-            return Err(wrong("the name of the package is missing, or has letters that none has"));
+            return Err(wrong("the package name is empty or contains invalid characters"));
         }
         if version.is_some_and(|version| !is_plain(version, "._-+~:!")) {
-            return Err(wrong("the version is not a plain one"));
+            return Err(wrong("the version is empty or contains invalid characters"));
         }
         Ok(Spec { source, name: name.to_owned(), version: version.map(str::to_owned) })
     }

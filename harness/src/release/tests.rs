@@ -56,6 +56,9 @@ fn a_program_is_found_wherever_the_package_has_it() {
     assert_eq!(found(&["psql"]).unwrap(), files.join("bin/psql"));
     assert_eq!(found(&["etcd"]).unwrap(), files.join("etcdbin/etcd"));
     let error = found(&["mongod"]).unwrap_err();
-    assert_eq!(error.to_string(), "conda:postgresql=12.3: it does not have `mongod`");
-    assert_eq!(error.downcast_ref::<UsageError>().unwrap().hint(), "it has psql");
+    assert_eq!(error.to_string(), "conda:postgresql=12.3: the package does not contain `mongod`");
+    assert_eq!(
+        error.downcast_ref::<UsageError>().unwrap().hint(),
+        "the package contains these programs: psql"
+    );
 }

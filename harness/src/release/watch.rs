@@ -44,7 +44,7 @@ pub(super) fn run(
     bytes_max: u64,
 ) -> Result<Said> {
     let log = here.join("said");
-    let said = File::create(&log).context("write down what the package manager says")?;
+    let said = File::create(&log).context("cannot create the package manager's log file")?;
     let mut child = Command::new("/proc/self/exe")
         .arg(VERB)
         .arg(program)
@@ -53,13 +53,13 @@ pub(super) fn run(
         .env("LC_ALL", "C.UTF-8")
         .current_dir(here)
         .stdin(Stdio::null())
-        .stdout(said.try_clone().context("open the log again")?)
+        .stdout(said.try_clone().context("cannot reopen the package manager's log file")?)
         .stderr(said)
         .spawn()
-        .with_context(|| format!("start `{program}`"))?;
+        .with_context(|| format!("cannot start `{program}`"))?;
     let (started, mut looked) = (Instant::now(), Instant::now());
     let stop = loop {
-        if let Some(status) = child.try_wait().context("wait for the package manager")? {
+        if let Some(status) = child.try_wait().context("cannot wait for the package manager")? {
             if status.success() {
                 return Ok(Said::Done);
             }
@@ -69,8 +69,8 @@ pub(super) fn run(
         }
         if started.elapsed() > BOUND {
             break usage(
-                format!("`{program}` does not end within {} minutes", BOUND.as_secs() / 60),
-                "try again when the network is faster",
+                format!("`{program}` did not finish within {} minutes", BOUND.as_secs() / 60),
+                "try again on a faster network connection",
             );
         }
         if looked.elapsed() > LOOKS_EACH {
@@ -83,7 +83,7 @@ pub(super) fn run(
     };
     // It may have ended this moment.
     let _ = child.kill();
-    child.wait().context("wait for the package manager")?;
+    child.wait().context("cannot wait for the package manager")?;
     Err(stop)
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn leashed(words: &[OsString]) -> anyhow::Error {
     let tied =
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
     let Some((program, words)) = words.split_first().filter(|_| tied.is_ok()) else {
-        return anyhow::anyhow!("nothing to start");
+        return anyhow::anyhow!("there is no command to start");
     };
     let error = Command::new(program).args(words).exec();
     anyhow::anyhow!("cannot start `{}`: {error}", program.display())

@@ -40,7 +40,11 @@ impl Account {
         let known = known.find(|fields| fields[0] == user || fields[2] == user);
         let number = |fields: &[&str], place: usize| fields.get(place)?.parse().ok();
         let uid = known.as_ref().and_then(|fields| number(fields, 2)).or_else(|| user.parse().ok());
-        let Some(uid) = uid else { bail!("the image starts as the user `{user}`, which it lacks") };
+        let Some(uid) = uid else {
+            bail!(
+                "the image is configured to run as the user `{user}`, but does not define that user"
+            )
+        };
         let (name, home) = known.as_ref().map_or(("", "/"), |fields| (fields[0], fields[5]));
         let home = PathBuf::from(if home.is_empty() { "/" } else { home });
         let all: Vec<Vec<&str>> = groups.lines().map(|line| line.split(':').collect()).collect();
@@ -48,7 +52,10 @@ impl Account {
             let known = all.iter().find(|fields| fields[0] == group);
             let gid = known.and_then(|fields| number(fields, 2)).or_else(|| group.parse().ok());
             let gid = gid.with_context(|| {
-                format!("the image starts in the group `{group}`, which it lacks")
+                format!(
+                    "the image is configured to run as the group `{group}`, but does not define \
+                     that group"
+                )
             })?;
             return Ok(Account { uid, gid, groups: Vec::new(), home });
         }
@@ -76,9 +83,11 @@ impl Account {
         let _ = nix::unistd::fchown(std::io::stderr(), Some(uid), Some(gid));
         let groups: Vec<Gid> =
             std::iter::once(gid).chain(self.groups.iter().map(|gid| Gid::from_raw(*gid))).collect();
-        nix::unistd::setgroups(&groups).context("join the groups of the image's user")?;
-        nix::unistd::setresgid(gid, gid, gid).context("join the group of the image's user")?;
-        nix::unistd::setresuid(uid, uid, uid).context("become the image's user")
+        nix::unistd::setgroups(&groups)
+            .context("cannot set the supplementary groups of the image's user")?;
+        nix::unistd::setresgid(gid, gid, gid)
+            .context("cannot switch to the group of the image's user")?;
+        nix::unistd::setresuid(uid, uid, uid).context("cannot switch to the image's user")
     }
 }
 
@@ -102,7 +111,7 @@ mod tests {
         assert_eq!(found("999:logs"), (999, 4, vec![], "/data".into()));
         assert_eq!(found("7:8"), (7, 8, vec![], "/".into()));
         let missing = Account::among("nobody", USERS, GROUPS).unwrap_err().to_string();
-        assert!(missing.contains("`nobody`, which it lacks"), "{missing}");
+        assert!(missing.contains("`nobody`, but does not define"), "{missing}");
     }
 
     #[test]

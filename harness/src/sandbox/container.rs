@@ -109,7 +109,9 @@ impl Container {
     pub(super) fn of(command: &NodeCommand) -> Result<Option<Container>> {
         match &command.args[..] {
             [verb, spec] if verb == VERB && command.program == Path::new(STARTER) => {
-                codec::from_json(spec).map(Some).context("read how the container starts")
+                codec::from_json(spec)
+                    .map(Some)
+                    .context("cannot parse the container's launch settings")
             }
             _ => Ok(None),
         }
@@ -121,21 +123,25 @@ impl Container {
         let place = |name: &str| Path::new(PLACE).join(name);
         let [files, above, root] = ["files", "above", "root"].map(place);
         for folder in [&files, &above, &root] {
-            fs::create_dir_all(folder).with_context(|| format!("make {}", folder.display()))?;
+            fs::create_dir_all(folder)
+                .with_context(|| format!("cannot create {}", folder.display()))?;
         }
         let is_new = !self.begun.exists();
         if is_new {
             user::empty(&self.data)?;
-            fs::create_dir_all(&self.written).context("make a folder for what is written")?;
+            fs::create_dir_all(&self.written)
+                .context("cannot create the directory for the container's writable layer")?;
             user::empty(&self.written)?;
         }
         for name in ["upper", "work"] {
             let folder = self.written.join(name);
-            fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
+            fs::create_dir_all(&folder)
+                .with_context(|| format!("cannot create {}", folder.display()))?;
         }
         // Paths of the host may hold letters that mean something in the options.
-        mount_bind(&self.files, &files).context("bind the files of the image")?;
-        mount_bind(&self.written, &above).context("bind the folder for what is written")?;
+        mount_bind(&self.files, &files).context("cannot bind-mount the image's files")?;
+        mount_bind(&self.written, &above)
+            .context("cannot bind-mount the container's writable layer")?;
         let options = format!(
             "lowerdir={},upperdir={},workdir={},userxattr",
             files.display(),
@@ -144,33 +150,36 @@ impl Container {
         );
         let options = std::ffi::CString::new(options).expect("our own paths hold no zero byte");
         mount("overlay", &root, "overlay", MountFlags::NODEV, Some(options.as_c_str())).context(
-            "put what the node writes above the image; the folder for results must not lie on an overlay itself",
+            "cannot mount the container's writable layer over the image (the results directory \
+             must not itself be on an overlay file system)",
         )?;
         let tree = Tree::open(&root, true)?;
         // First, so that they begin with files of the image alone.
         self.bind_volumes(&tree)?;
         for path in ["/proc", "/dev", "/sys"] {
             mount_bind_recursive(path, at(&tree.make_all(inside(path))?))
-                .with_context(|| format!("bind {path}"))?;
+                .with_context(|| format!("cannot bind-mount {path}"))?;
         }
         for path in ["/etc/hosts", "/etc/resolv.conf"] {
             if Path::new(path).exists() {
                 mount_bind(path, at(&tree.make_empty(inside(path))?))
-                    .with_context(|| format!("bind {path}"))?;
+                    .with_context(|| format!("cannot bind-mount {path}"))?;
             }
         }
         tree.make_all(Path::new("tmp"))?;
         self.refresh_run(&tree, &files)?;
         if let Some(visible) = visible {
             mount_bind(visible, at(&tree.make_empty(inside(visible))?))
-                .context("bind the clock")?;
+                .context("cannot bind-mount the node's clock file")?;
         }
         for (name, from) in &self.shared {
             let to = tree.make_all(&inside(SHARED).join(name))?;
-            mount_bind(from, at(&to)).with_context(|| format!("bind {}", from.display()))?;
+            mount_bind(from, at(&to))
+                .with_context(|| format!("cannot bind-mount {}", from.display()))?;
         }
         if is_new {
-            fs::write(&self.begun, "").context("note that the data folders are there")?;
+            fs::write(&self.begun, "")
+                .context("cannot record that the data directories are initialized")?;
         }
         Ok(())
     }
@@ -181,10 +190,10 @@ impl Container {
         let run = tree.make_all(Path::new("run"))?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV;
         mount("tmpfs", at(&run), "tmpfs", flags, Some(c"mode=755"))
-            .context("mount a fresh /run")?;
+            .context("cannot mount a fresh /run")?;
         let (from, to) = (files.join("run"), tree.make_all(Path::new("run"))?);
         if from.symlink_metadata().is_ok_and(|data| data.is_dir()) {
-            copy(&from, &at(&to)).context("copy what the image has in /run")?;
+            copy(&from, &at(&to)).context("cannot copy the contents of the image's /run")?;
         }
         Ok(())
     }
@@ -198,15 +207,18 @@ impl Container {
             let shown = tree.make_all(name)?;
             if !held.exists() {
                 is_filled = true;
-                fs::create_dir_all(&held).with_context(|| format!("make {}", held.display()))?;
-                copy(&at(&shown), &held)
-                    .with_context(|| format!("copy what the image has in {}", volume.display()))?;
+                fs::create_dir_all(&held)
+                    .with_context(|| format!("cannot create {}", held.display()))?;
+                copy(&at(&shown), &held).with_context(|| {
+                    format!("cannot copy the image's contents of {}", volume.display())
+                })?;
             }
-            mount_bind(&held, at(&shown))
-                .with_context(|| format!("bind the data folder {}", volume.display()))?;
+            mount_bind(&held, at(&shown)).with_context(|| {
+                format!("cannot bind-mount the data directory {}", volume.display())
+            })?;
         }
         if is_filled {
-            sync_tree(&self.data).context("make the first data durable")?;
+            sync_tree(&self.data).context("cannot sync the initial data to disk")?;
         }
         Ok(())
     }
@@ -215,13 +227,16 @@ impl Container {
     fn run(self) -> Result<i32> {
         enter_root()?;
         let account = Account::find(&self.user)?;
-        fs::create_dir_all(&self.folder)
-            .with_context(|| format!("make the working folder {}", self.folder.display()))?;
+        fs::create_dir_all(&self.folder).with_context(|| {
+            format!("cannot create the working directory {}", self.folder.display())
+        })?;
         leave_rights();
         account.become_it()?;
         std::env::set_current_dir(&self.folder)
-            .with_context(|| format!("enter {}", self.folder.display()))?;
-        let Some((program, words)) = self.run.split_first() else { bail!("nothing is to run") };
+            .with_context(|| format!("cannot change to the directory {}", self.folder.display()))?;
+        let Some((program, words)) = self.run.split_first() else {
+            bail!("the container has no command to run")
+        };
         let mut command = Command::new(program);
         command.args(words).env_clear().env("HOME", &account.home).envs(&self.environment);
         // Those that the host has are not the image's.
@@ -231,9 +246,12 @@ impl Container {
         command.envs(std::env::vars_os().filter(own));
         let error = command.exec();
         if error.kind() == std::io::ErrorKind::NotFound && Path::new(program).is_file() {
-            bail!("start `{program}`: the image lacks the interpreter or the loader that it names");
+            bail!(
+                "cannot start `{program}`: its interpreter or dynamic loader is missing from the \
+                 image"
+            );
         }
-        Err(error).with_context(|| format!("start `{program}` of the image"))
+        Err(error).with_context(|| format!("cannot start `{program}` in the image"))
     }
 }
 
@@ -242,19 +260,22 @@ impl Container {
 /// # Errors
 /// Names the step that failed.
 pub(crate) fn enter_and_run(spec: &str) -> Result<i32> {
-    codec::from_json::<Container>(spec).context("read how the container starts")?.run()
+    codec::from_json::<Container>(spec)
+        .context("cannot parse the container's launch settings")?
+        .run()
 }
 
 /// Makes the tree the root of this process and of all that it starts; nothing leads out of it.
 fn enter_root() -> Result<()> {
-    nix::sched::unshare(CloneFlags::CLONE_NEWNS).context("make a mount namespace")?;
+    nix::sched::unshare(CloneFlags::CLONE_NEWNS).context("cannot create a mount namespace")?;
     mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE)
-        .context("make the mount tree private")?;
-    std::env::set_current_dir(Path::new(PLACE).join("root")).context("enter the image")?;
+        .context("cannot make the mount tree private")?;
+    std::env::set_current_dir(Path::new(PLACE).join("root"))
+        .context("cannot change to the image's root directory")?;
     // The old root then lies on the new one, and is taken away from there (pivot_root(2)).
-    nix::unistd::pivot_root(".", ".").context("make the image the root")?;
-    unmount(".", UnmountFlags::DETACH).context("leave the old root")?;
-    std::env::set_current_dir("/").context("enter the new root")
+    nix::unistd::pivot_root(".", ".").context("cannot make the image the root file system")?;
+    unmount(".", UnmountFlags::DETACH).context("cannot unmount the old root file system")?;
+    std::env::set_current_dir("/").context("cannot change to the new root directory")
 }
 
 /// Gives up what root may not do in a container. What starts next has only the rest.
@@ -286,11 +307,11 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
         }
         fs::set_permissions(path, fs::Permissions::from_mode(data.mode() & 0o7777))
     };
-    for entry in fs::read_dir(from).with_context(|| format!("read {}", from.display()))? {
-        let entry = entry.context("read a folder")?;
+    for entry in fs::read_dir(from).with_context(|| format!("cannot read {}", from.display()))? {
+        let entry = entry.context("cannot read a directory")?;
         let (path, target) = (entry.path(), to.join(entry.file_name()));
-        let data = path.symlink_metadata().context("look at a file")?;
-        let fail = || format!("copy {}", path.display());
+        let data = path.symlink_metadata().context("cannot read a file's metadata")?;
+        let fail = || format!("cannot copy {}", path.display());
         if data.is_dir() {
             fs::create_dir(&target).with_context(fail)?;
             copy(&path, &target)?;
@@ -308,6 +329,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
         }
         about(&target, &data).with_context(fail)?;
     }
-    let data = fs::metadata(from).with_context(|| format!("look at {}", from.display()))?;
-    about(to, &data).with_context(|| format!("describe {}", to.display()))
+    let data = fs::metadata(from)
+        .with_context(|| format!("cannot read the metadata of {}", from.display()))?;
+    about(to, &data).with_context(|| format!("cannot set the owner and mode of {}", to.display()))
 }

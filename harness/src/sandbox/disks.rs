@@ -56,7 +56,10 @@ pub(super) struct Mounting<'a> {
 /// whoever starts it.
 pub fn refusal() -> Option<String> {
     let refused = disk::open_device().err()?;
-    Some(format!("cannot mount Squall's disks: {refused}; `squall doctor` says more"))
+    Some(format!(
+        "cannot mount the FUSE disks that disk faults need: {refused}; run `squall doctor` for \
+         details"
+    ))
 }
 
 /// The disks of all nodes.
@@ -81,12 +84,12 @@ impl Disks {
                 let door =
                     Door { socket: sockets.join(format!("disk-{node}")), folder: data.clone() };
                 let listener = UnixListener::bind(&door.socket)
-                    .with_context(|| format!("listen on {}", door.socket.display()))?;
+                    .with_context(|| format!("cannot listen on {}", door.socket.display()))?;
                 let (served, name) = (disk.clone(), node.clone());
                 std::thread::Builder::new()
                     .name(format!("disk-{node}"))
                     .spawn(move || serve_all(&name, &served, &listener))
-                    .with_context(|| format!("start the server of the disk of {node}"))?;
+                    .with_context(|| format!("cannot start the FUSE disk server for {node}"))?;
                 Ok((node.clone(), (disk, door)))
             };
         Ok(Disks { nodes: nodes.iter().map(open).collect::<Result<_>>()? })
@@ -115,14 +118,20 @@ fn serve_all(node: &str, disk: &Disk, listener: &UnixListener) {
                 Some(calls) => {
                     disk.heed_calls(Caught { calls, init: caller }, forward.map(UnixStream::from))?
                 }
-                None => warn!(node, "calls of `sync` and `syncfs` make nothing durable here"),
+                None => warn!(
+                    node,
+                    "cannot intercept `sync` and `syncfs` on this machine, so these calls will \
+                     not make data durable"
+                ),
             }
             Ok(served)
         });
         match served {
             Ok(served) => last = Some(served),
             // The device is closed with this, so the node's disk fails instead of waiting for ever.
-            Err(error) => warn!(node, error = format!("{error:#}"), "a disk is not served"),
+            Err(error) => {
+                warn!(node, error = format!("{error:#}"), "cannot serve the node's FUSE disk")
+            }
         }
     }
 }
@@ -147,7 +156,7 @@ impl<'a> Mounting<'a> {
             door,
             device: disk::open_device()?,
             server: UnixStream::connect(&door.socket)
-                .with_context(|| format!("connect to {}", door.socket.display()))?,
+                .with_context(|| format!("cannot connect to {}", door.socket.display()))?,
         })
     }
 
@@ -156,7 +165,10 @@ impl<'a> Mounting<'a> {
     /// node's clock page, if it has one.
     pub(super) fn finish(self, clock: Option<&Path>) -> Result<()> {
         disk::mount(&self.device, &self.door.folder)?;
-        let asked = self.server.try_clone().context("share the way to the disk's server")?;
+        let asked = self
+            .server
+            .try_clone()
+            .context("cannot duplicate the connection to the FUSE disk server")?;
         whole::write_back_when_asked(asked, self.door.folder.clone())?;
         // Without it the store still runs, and the server says what is missing.
         let calls = syscalls::intercept(clock, true).ok().flatten();
@@ -171,10 +183,10 @@ fn send(through: &UnixStream, descriptors: Vec<OwnedFd>) -> Result<()> {
     let mut buffer = SendAncillaryBuffer::new(&mut space);
     let descriptors: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();
     if !buffer.push(SendAncillaryMessage::ScmRights(&descriptors)) {
-        bail!("{} descriptors do not fit into one message", descriptors.len());
+        bail!("{} file descriptors do not fit into one message", descriptors.len());
     }
     sendmsg(through, &[IoSlice::new(&[1])], &mut buffer, SendFlags::empty())
-        .context("send the disk's device")?;
+        .context("cannot send the FUSE device to the disk server")?;
     Ok(())
 }
 
@@ -183,12 +195,14 @@ fn receive(from: &UnixStream) -> Result<(OwnedFd, Option<OwnedFd>, Option<OwnedF
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut buffer = RecvAncillaryBuffer::new(&mut space);
     recvmsg(from, &mut [IoSliceMut::new(&mut [0])], &mut buffer, RecvFlags::CMSG_CLOEXEC)
-        .context("take the disk's device")?;
+        .context("cannot receive the FUSE device from the node")?;
     let mut descriptors = buffer.drain().flat_map(|message| match message {
         RecvAncillaryMessage::ScmRights(descriptors) => descriptors.collect(),
         _ => Vec::new(),
     });
-    let device = descriptors.next().context("the node's init ended before it sent its device")?;
+    let device = descriptors
+        .next()
+        .context("the node's init process exited before it sent its FUSE device")?;
     Ok((device, descriptors.next(), descriptors.next()))
 }
 
@@ -213,6 +227,6 @@ mod tests {
         received.read_to_string(&mut text).unwrap();
         assert_eq!(text, "the same file");
         drop(here);
-        assert!(receive(&there).unwrap_err().to_string().contains("ended before"));
+        assert!(receive(&there).unwrap_err().to_string().contains("exited before"));
     }
 }

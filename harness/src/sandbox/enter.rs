@@ -31,16 +31,16 @@ const HELD: &str = "held ";
 /// Most that the inside may say, in bytes: the nodes it holds and an explanation.
 const SAID_BYTES_MAX: u64 = 1 << 20;
 
-/// What the inside is to do beside the plan, and with what; handed on as arguments.
+/// Options for the process inside the sandbox that are not part of the plan
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct Orders {
-    /// Stop at the first violation and hold the nodes for so many milliseconds
+    /// Stop at the first violation and keep the nodes frozen for this many milliseconds
     #[arg(long)]
     pub hold_ms: Option<u64>,
-    /// What the outside provides, as JSON
+    /// Resources provided by the process outside the sandbox, as JSON
     #[arg(long)]
     pub provided: Option<String>,
-    /// Examine the clients of a cluster file instead of the store
+    /// Run the client self-test of a cluster file instead of testing the store
     #[arg(long)]
     pub examine: bool,
 }
@@ -79,13 +79,15 @@ impl Guardian {
                 Start::Entered(chain) => chain,
                 Start::Refused(again) => {
                     bail!(
-                        "cannot create namespaces: {why}; without a user namespace: {again}; `squall doctor` prints the commands that fix this"
+                        "cannot create namespaces: {why}; a retry without a user namespace also \
+                         failed: {again}; run `squall doctor` for the commands that fix this"
                     )
                 }
             },
             Start::Refused(why) => {
                 bail!(
-                    "cannot create a user namespace: {why}; `squall doctor` prints the commands that fix this"
+                    "cannot create a user namespace: {why}; run `squall doctor` for the commands \
+                     that fix this"
                 )
             }
         };
@@ -94,7 +96,7 @@ impl Guardian {
         let listener = std::thread::Builder::new()
             .name("listener".into())
             .spawn(move || listen(answers, |held| on_held(held, pid)))
-            .context("start the listener")?;
+            .context("cannot start the thread that listens to the sandbox")?;
         Ok(Guardian { child, lifeline, listener, signals })
     }
 
@@ -152,23 +154,23 @@ fn start(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<Start> 
         .stdout(Stdio::piped())
         // A process group of its own: ctrl-C reaches us alone, and the nodes learn of it in order.
         .process_group(0);
-    let mut child = spawn_unblocked(&mut command).context("start the sandbox process")?;
+    let mut child = spawn_unblocked(&mut command).context("cannot start the sandbox process")?;
     let mut lifeline = child.stdin.take().expect("stdin was asked to be a pipe");
     let mut answers = BufReader::new(child.stdout.take().expect("stdout was asked to be a pipe"));
     let mut answer = String::new();
-    answers.read_line(&mut answer).context("receive an answer from the sandbox process")?;
+    answers.read_line(&mut answer).context("cannot read the response of the sandbox process")?;
     match answer.trim_end().split_once(' ').unwrap_or((answer.trim_end(), "")) {
         ("unshared", _) => {
             if user_namespace && root {
                 map_root_ids(child.id())?;
             }
-            lifeline.write_all(b"go\n").context("resume the sandbox process")?;
+            lifeline.write_all(b"go\n").context("cannot resume the sandbox process")?;
             Ok(Start::Entered(Chain { child, lifeline, answers }))
         }
         (_, why) => {
-            child.wait().context("wait for the refused sandbox process")?;
+            child.wait().context("cannot wait for the failed sandbox process")?;
             Ok(Start::Refused(if why.is_empty() {
-                "the sandbox process died".into()
+                "the sandbox process exited unexpectedly".into()
             } else {
                 why.into()
             }))
@@ -190,9 +192,9 @@ impl Orders {
 fn map_root_ids(pid: u32) -> Result<()> {
     for map in ["uid_map", "gid_map"] {
         let own = fs::read_to_string(format!("/proc/self/{map}"))
-            .with_context(|| format!("read own {map}"))?;
+            .with_context(|| format!("cannot read this process's {map}"))?;
         fs::write(format!("/proc/{pid}/{map}"), same_ids(&own))
-            .with_context(|| format!("write {map} of the sandbox"))?;
+            .with_context(|| format!("cannot write the sandbox's {map}"))?;
     }
     Ok(())
 }
@@ -215,7 +217,7 @@ fn same_ids(own: &str) -> String {
 /// # Errors
 /// When a step fails; a refused namespace is no error but the answer `refused` to the outside.
 pub fn enter(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<i32> {
-    seal_descriptors().context("seal inherited descriptors")?;
+    seal_descriptors().context("cannot mark inherited file descriptors close-on-exec")?;
     let mut flags = CloneFlags::CLONE_NEWNS
         | CloneFlags::CLONE_NEWNET
         | CloneFlags::CLONE_NEWPID
@@ -236,7 +238,7 @@ pub fn enter(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<i32
             .and_then(|()| fs::write("/proc/self/uid_map", format!("0 {uid} 1\n")))
             .and_then(|()| fs::write("/proc/self/gid_map", format!("0 {gid} 1\n")));
         if let Err(error) = mapped {
-            answer(&format!("refused map of user ids: {error}"))?;
+            answer(&format!("refused cannot map user IDs: {error}"))?;
             return Ok(1);
         }
     }
@@ -249,8 +251,8 @@ pub fn enter(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<i32
         .args(orders.arguments())
         .arg(folder)
         .spawn()
-        .context("start pid 1 of the sandbox")?;
-    let status = inside.wait().context("wait for pid 1 of the sandbox")?;
+        .context("cannot start the sandbox's init process")?;
+    let status = inside.wait().context("cannot wait for the sandbox's init process")?;
     Ok(super::place::mirror(status))
 }
 
@@ -267,7 +269,7 @@ fn answer(text: &str) -> Result<()> {
         .write_all(text.as_bytes())
         .and_then(|()| stdout.write_all(b"\n"))
         .and_then(|()| stdout.flush())
-        .context("answer the outside")
+        .context("cannot respond to the process outside the sandbox")
 }
 
 /// Marks every descriptor but the standard three close-on-exec: what a careless parent left open (a
@@ -287,7 +289,7 @@ fn seal_descriptors() -> std::io::Result<()> {
 /// If the kernel refuses, which it does not.
 pub fn die_with_parent() -> Result<()> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
-        .context("set the parent death signal")
+        .context("cannot set the parent death signal")
 }
 
 /// Tells the outside why the inside fails; one line.
@@ -309,7 +311,7 @@ pub fn say_held(held: &str) {
 /// Names the step that failed.
 pub fn settle(folder: &Path, binaries: &[PathBuf], open: &[PathBuf]) -> Result<()> {
     die_with_parent()?;
-    let squall = fs::read_link("/proc/self/exe").context("find the running binary")?;
+    let squall = fs::read_link("/proc/self/exe").context("cannot locate the running executable")?;
     mounts::build(&Tree {
         writable: folder,
         squall: &squall,

@@ -77,21 +77,22 @@ impl Keeper {
             .stdout(Stdio::piped())
             // A process group of its own: ctrl-C must not end it before the sandbox.
             .process_group(0);
-        let mut child =
-            spawn_unblocked(&mut command).context("start the keeper of the control groups")?;
+        let mut child = spawn_unblocked(&mut command)
+            .context("cannot start the process that manages the run's cgroups")?;
         let lifeline = child.stdin.take().expect("stdin was asked to be a pipe");
         let mut said = String::new();
         BufReader::new(child.stdout.take().expect("stdout was asked to be a pipe"))
             .read_line(&mut said)
-            .context("receive an answer from the process that keeps the control groups")?;
-        let groups: Groups = codec::from_json(&said)
-            .map_err(|_| anyhow!("the process that keeps the control groups died"))?;
+            .context("cannot read the response of the process that manages the run's cgroups")?;
+        let groups: Groups = codec::from_json(&said).map_err(|_| {
+            anyhow!("the process that manages the run's cgroups exited unexpectedly")
+        })?;
         let refused = |(kind, controller): (&str, Controller)| {
             let why = groups.refused.get(&controller)?;
             Some((
                 kind.to_owned(),
                 format!(
-                    "cannot limit {} by a control group: {why}; `squall doctor` says more",
+                    "cannot limit {} with a cgroup: {why}; run `squall doctor` for details",
                     controller.name()
                 ),
             ))
@@ -115,10 +116,13 @@ impl Keeper {
     /// If one is still there.
     pub fn end(mut self) -> Result<()> {
         drop(self.lifeline);
-        let status = self.child.wait().context("wait for the keeper of the control groups")?;
+        let status = self
+            .child
+            .wait()
+            .context("cannot wait for the process that manages the run's cgroups")?;
         if !status.success() {
             bail!(
-                "cannot remove the control groups of this run; the next run that creates some removes them"
+                "cannot remove this run's cgroups; the next run that uses cgroups will remove them"
             );
         }
         Ok(())
@@ -135,7 +139,7 @@ fn controller(kind: &str) -> Option<Controller> {
 /// # Errors
 /// If the groups cannot be told of, or not removed.
 pub fn keep(run: &str) -> Result<i32> {
-    let groups = Groups::create(run).context("find out where control groups are")?;
+    let groups = Groups::create(run).context("cannot locate the cgroup hierarchy")?;
     let said = codec::json(&groups);
     let mut stdout = std::io::stdout().lock();
     // A controller that is gone already is seen right below.

@@ -62,14 +62,14 @@ pub(super) struct Tree<'a> {
 /// without capabilities (AppArmor).
 pub(super) fn build(tree: &Tree<'_>) -> Result<()> {
     mount::mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE)
-        .context("make the mount tree private")?;
+        .context("cannot make the mount tree private")?;
     let folder = detach(tree.writable)?;
     let open =
         tree.open.iter().map(|path| Ok((path, detach(path)?))).collect::<Result<Vec<_>>>()?;
     let kept = tree.kept.iter().map(|(seen, path)| Ok((*seen, detach(path)?)));
     let kept = kept.collect::<Result<Vec<_>>>()?;
-    let mut squall =
-        File::open(tree.squall).with_context(|| format!("open {}", tree.squall.display()))?;
+    let mut squall = File::open(tree.squall)
+        .with_context(|| format!("cannot open {}", tree.squall.display()))?;
     let devices = if tree.bare_devices { detach_devices()? } else { Vec::new() };
     // One that is named twice is attached once.
     let reachable: BTreeSet<&PathBuf> =
@@ -86,7 +86,7 @@ pub(super) fn build(tree: &Tree<'_>) -> Result<()> {
         MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC,
         None,
     )
-    .context("mount a fresh /proc (`squall doctor` names what this needs)")?;
+    .context("cannot mount a fresh /proc (run `squall doctor` to see what is required)")?;
     if tree.bare_devices {
         attach_devices(&devices)?;
     }
@@ -102,7 +102,7 @@ pub(super) fn build(tree: &Tree<'_>) -> Result<()> {
             MountFlags::NOSUID | MountFlags::NODEV,
             Some(c"mode=1777"),
         )
-        .with_context(|| format!("mount a tmpfs on {path}"))?;
+        .with_context(|| format!("cannot mount a tmpfs on {path}"))?;
     }
     if let Some(closed) = tree.close.filter(|path| !covered(path)) {
         set_read_only(closed, true, true)?;
@@ -145,7 +145,7 @@ fn attach_devices(devices: &[(&str, OwnedFd)]) -> Result<()> {
         MountFlags::NOSUID | MountFlags::NOEXEC,
         Some(c"mode=755"),
     )
-    .context("mount a bare /dev")?;
+    .context("cannot mount a minimal /dev")?;
     for (name, device) in devices {
         attach_file(device, &Path::new("/dev").join(name))?;
     }
@@ -153,23 +153,24 @@ fn attach_devices(devices: &[(&str, OwnedFd)]) -> Result<()> {
         [("fd", "/proc/self/fd"), ("stdin", "fd/0"), ("stdout", "fd/1"), ("stderr", "fd/2")]
     {
         std::os::unix::fs::symlink(target, Path::new("/dev").join(name))
-            .with_context(|| format!("link /dev/{name}"))?;
+            .with_context(|| format!("cannot create the link /dev/{name}"))?;
     }
-    fs::create_dir("/dev/shm").context("create /dev/shm")
+    fs::create_dir("/dev/shm").context("cannot create /dev/shm")
 }
 
 fn copy_program(program: &mut File) -> Result<()> {
     let to = Path::new(SQUALL);
     fs::create_dir_all(to.parent().expect("the path has a folder"))
-        .with_context(|| format!("create the folder of {SQUALL}"))?;
+        .with_context(|| format!("cannot create the directory for {SQUALL}"))?;
     let mut copy = OpenOptions::new()
         .write(true)
         .create_new(true)
         .mode(0o755)
         .open(to)
-        .with_context(|| format!("create {SQUALL}"))?;
-    std::io::copy(program, &mut copy).with_context(|| format!("copy the program to {SQUALL}"))?;
-    fs::hard_link(to, STARTER).with_context(|| format!("link {STARTER}"))
+        .with_context(|| format!("cannot create {SQUALL}"))?;
+    std::io::copy(program, &mut copy)
+        .with_context(|| format!("cannot copy the executable to {SQUALL}"))?;
+    fs::hard_link(to, STARTER).with_context(|| format!("cannot create the link {STARTER}"))
 }
 
 /// As real root is mapped to itself, ownership alone would let a node write the host's sysctls: the
@@ -180,7 +181,7 @@ fn guard_proc() -> Result<()> {
         ["/proc/sysrq-trigger", "/proc/irq", "/proc/bus", "/proc/fs", "/proc/acpi", "/proc/scsi"]
     {
         if Path::new(path).exists() {
-            mount::mount_bind(path, path).with_context(|| format!("bind {path}"))?;
+            mount::mount_bind(path, path).with_context(|| format!("cannot bind-mount {path}"))?;
             set_read_only(Path::new(path), true, false)?;
         }
     }
@@ -190,7 +191,7 @@ fn guard_proc() -> Result<()> {
 /// Makes `/proc/sys` read-only: the last step of a node's tree; the controller still needs
 /// `/proc/sys/net`.
 pub(super) fn guard_sysctls() -> Result<()> {
-    mount::mount_bind("/proc/sys", "/proc/sys").context("bind /proc/sys")?;
+    mount::mount_bind("/proc/sys", "/proc/sys").context("cannot bind-mount /proc/sys")?;
     set_read_only(Path::new("/proc/sys"), true, false)
 }
 
@@ -206,28 +207,29 @@ fn detach(path: &Path) -> Result<OwnedFd> {
         Err(Errno::INVAL) => mount::open_tree(CWD, path, flags | OpenTreeFlags::AT_RECURSIVE),
         cloned => cloned,
     };
-    cloned.with_context(|| format!("clone the mount of {}", path.display()))
+    cloned.with_context(|| format!("cannot clone the mount of {}", path.display()))
 }
 
 fn attach(tree: &OwnedFd, path: &Path) -> Result<()> {
     mount::move_mount(tree.as_fd(), "", CWD, path, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
-        .with_context(|| format!("attach {}", path.display()))
+        .with_context(|| format!("cannot attach a mount at {}", path.display()))
 }
 
 fn attach_folder(tree: &OwnedFd, path: &Path) -> Result<()> {
     if covered(path) {
-        fs::create_dir_all(path).with_context(|| format!("create {}", path.display()))?;
+        fs::create_dir_all(path).with_context(|| format!("cannot create {}", path.display()))?;
     }
     attach(tree, path)
 }
 
 fn attach_file(tree: &OwnedFd, path: &Path) -> Result<()> {
     if let Some(parent) = path.parent() {
-        fs::create_dir_all(parent).with_context(|| format!("create {}", parent.display()))?;
+        fs::create_dir_all(parent)
+            .with_context(|| format!("cannot create {}", parent.display()))?;
     }
     // What is there may be the file itself, attached before: it must not be emptied.
     if !path.exists() {
-        File::create_new(path).with_context(|| format!("create {}", path.display()))?;
+        File::create_new(path).with_context(|| format!("cannot create {}", path.display()))?;
     }
     attach(tree, path)
 }
@@ -242,7 +244,13 @@ fn set_read_only(path: &Path, read_only: bool, recursive: bool) -> Result<()> {
         userns_fd: 0,
     };
     mount_setattr(path, if recursive { libc::AT_RECURSIVE } else { 0 }, &attributes).with_context(
-        || format!("make {} read-{}", path.display(), if read_only { "only" } else { "write" }),
+        || {
+            format!(
+                "cannot make {} read-{}",
+                path.display(),
+                if read_only { "only" } else { "write" }
+            )
+        },
     )
 }
 

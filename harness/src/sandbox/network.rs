@@ -95,15 +95,15 @@ impl Star {
         topology: Option<&Topology>,
         overlay: Option<Overlay>,
     ) -> Result<Star> {
-        std::fs::create_dir_all(NAMES).with_context(|| format!("create {NAMES}"))?;
+        std::fs::create_dir_all(NAMES).with_context(|| format!("cannot create {NAMES}"))?;
         let (mut star, clients) = match topology {
             Some(topology) if kind == NetworkKind::Kernel => lay_fabric(ids, topology)?,
             _ => lay_star(kind, addresses(ids, topology)?)?,
         };
         if let Some(Overlay::Vxlan) = overlay {
-            star.overlay().context("lay the overlay")?;
+            star.overlay().context("cannot set up the overlay network")?;
         }
-        netns::enter(&clients).context("enter the clients' namespace")?;
+        netns::enter(&clients).context("cannot enter the clients' network namespace")?;
         Ok(star)
     }
 
@@ -131,7 +131,8 @@ impl Star {
             })?
             .with_context(|| {
                 format!(
-                    "join {} to the overlay; `squall doctor` says whether the kernel has VXLAN",
+                    "cannot connect {} to the overlay network (run `squall doctor` to check \
+                     whether the kernel supports VXLAN)",
                     end.id
                 )
             })?;
@@ -152,8 +153,10 @@ impl Star {
             })
         };
         let ends = self.ends().into_iter().map(end).collect::<Result<Vec<_>>>()?;
-        Switch::open(&ends, self.gateway, seed)
-            .context("start the switch; `squall doctor` says what it needs")
+        Switch::open(&ends, self.gateway, seed).context(
+            "cannot start the userspace network switch (run `squall doctor` to see what it \
+                 needs)",
+        )
     }
 
     /// Every end of a link: the nodes, and the clients.
@@ -178,8 +181,12 @@ fn addresses(ids: &[String], topology: Option<&Topology>) -> Result<Addresses> {
         });
     };
     let plan = AddressPlan::carve(topology).map_err(|error| anyhow!(error))?;
-    let of =
-        |id: &str| plan.ends.get(id).copied().with_context(|| format!("`{id}` is not in a rack"));
+    let of = |id: &str| {
+        plan.ends
+            .get(id)
+            .copied()
+            .with_context(|| format!("the topology does not assign `{id}` to a rack"))
+    };
     Ok(Addresses {
         nodes: ids.iter().map(|id| Ok((id.clone(), of(id)?))).collect::<Result<_>>()?,
         clients: of(link::CLIENTS)?,
@@ -190,9 +197,10 @@ fn addresses(ids: &[String], topology: Option<&Topology>) -> Result<Addresses> {
 
 /// A plain star, or arms without links for a switch. Returns the clients' namespace as well.
 fn lay_star(kind: NetworkKind, addresses: Addresses) -> Result<(Star, OwnedFd)> {
-    let router = netns::own_namespace().context("open the router's namespace")?;
+    let router = netns::own_namespace().context("cannot open the router's network namespace")?;
     fabric::make_router()?;
-    let mut netlink = Netlink::open().context("open netlink in the router")?;
+    let mut netlink =
+        Netlink::open().context("cannot open a netlink socket in the router's namespace")?;
     let mut arm = |id: &str, interface: String, address: Ipv4Addr| -> Result<(Address, OwnedFd)> {
         let (path, namespace) = arm(kind, &mut netlink, id, &interface, address)?;
         let address =
@@ -218,7 +226,7 @@ fn lay_star(kind: NetworkKind, addresses: Addresses) -> Result<(Star, OwnedFd)> 
 /// A leaf–spine; its namespaces are called `leaf1` and so on, `spine1` and so on, and `router`,
 /// which is the border.
 fn lay_fabric(ids: &[String], topology: &Topology) -> Result<(Star, OwnedFd)> {
-    let built = fabric::build(topology).context("build the leaves and spines")?;
+    let built = fabric::build(topology).context("cannot build the leaf-spine network")?;
     for (number, spine) in (1..).zip(&built.spines) {
         name(spine, &format!("spine{number}"))?;
     }
@@ -239,10 +247,12 @@ fn lay_fabric(ids: &[String], topology: &Topology) -> Result<(Star, OwnedFd)> {
         };
         named.insert(end.id, (address, end.namespace));
     }
-    let mut take = |id: &str| named.remove(id).with_context(|| format!("`{id}` is not in a rack"));
+    let mut take = |id: &str| {
+        named.remove(id).with_context(|| format!("the topology does not assign `{id}` to a rack"))
+    };
     let (clients, clients_ns) = take(link::CLIENTS)?;
     let nodes = ids.iter().map(|id| Ok(take(id)?.0)).collect::<Result<Vec<_>>>()?;
-    let (border, _) = leaves.last().context("a fabric has a border")?;
+    let (border, _) = leaves.last().context("the leaf-spine network has no border router")?;
     let star = Star {
         kind: NetworkKind::Kernel,
         router: Router { namespace: border.clone() },
@@ -277,12 +287,13 @@ fn arm(
         Ok((name(&namespace, id)?, namespace))
     };
     let mut build = build;
-    build().with_context(|| format!("link {id} to the router"))
+    build().with_context(|| format!("cannot link {id} to the router"))
 }
 
 fn name(namespace: &OwnedFd, id: &str) -> Result<PathBuf> {
     let path = Path::new(NAMES).join(id);
-    netns::bind(namespace, &path).with_context(|| format!("name the namespace of {id}"))?;
+    netns::bind(namespace, &path)
+        .with_context(|| format!("cannot name the network namespace of {id}"))?;
     Ok(path)
 }
 

@@ -124,28 +124,31 @@ impl Launch {
 /// # Errors
 /// Names the step that failed; a person finds it in the node's log.
 pub fn launch(spec: &str) -> Result<i32> {
-    let launch: Launch = codec::from_json(spec).context("read the launch")?;
+    let launch: Launch =
+        codec::from_json(spec).context("cannot parse the node's launch settings")?;
     let network = File::open(&launch.namespace)
-        .with_context(|| format!("open {}", launch.namespace.display()))?;
-    nix::sched::setns(&network, CloneFlags::CLONE_NEWNET).context("join the node's network")?;
+        .with_context(|| format!("cannot open {}", launch.namespace.display()))?;
+    nix::sched::setns(&network, CloneFlags::CLONE_NEWNET)
+        .context("cannot join the node's network namespace")?;
     nix::sched::unshare(
         CloneFlags::CLONE_NEWNS
             | CloneFlags::CLONE_NEWPID
             | CloneFlags::CLONE_NEWUTS
             | CloneFlags::CLONE_NEWIPC,
     )
-    .context("make the node's namespaces")?;
+    .context("cannot create the node's namespaces")?;
     if let Some(clock) = launch.clock.as_ref().filter(|clock| clock.monotonic_offset_s > 0) {
-        time::separate().context("make the node's time namespace")?;
-        time::set_ahead(clock.monotonic_offset_s).context("set the node's monotonic clock")?;
+        time::separate().context("cannot create the node's time namespace")?;
+        time::set_ahead(clock.monotonic_offset_s)
+            .context("cannot set the node's monotonic clock")?;
     }
     let mut init = Command::new(SQUALL);
     init.arg("__init").arg(spec).stdin(Stdio::piped());
-    let mut init = time::spawn(&mut init).context("start the node's pid 1")?;
+    let mut init = time::spawn(&mut init).context("cannot start the node's init process")?;
     tell(&format!("init {}", init.id()))?;
     // Only now may it say `started`: the lines come in this order.
     drop(init.stdin.take());
-    let ended = init.wait().context("wait for the node's pid 1")?;
+    let ended = init.wait().context("cannot wait for the node's init process")?;
     Ok(mirror(ended))
 }
 
@@ -156,20 +159,26 @@ pub fn launch(spec: &str) -> Result<i32> {
 /// Names the step that failed.
 pub fn init(spec: &str) -> Result<i32> {
     die_with_parent()?;
-    let launch: Launch = codec::from_json(spec).context("read the launch")?;
+    let launch: Launch =
+        codec::from_json(spec).context("cannot parse the node's launch settings")?;
     let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGCHLD]);
-    signals.thread_block().context("block signals")?;
+    signals.thread_block().context("cannot block signals")?;
     let signals =
-        SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC).context("open a signalfd")?;
+        SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC).context("cannot open a signalfd")?;
     for door in &launch.doors {
         // 0 is whoever writes it.
         std::fs::write(door, "0")
-            .with_context(|| format!("join the control group of {}", door.display()))?;
+            .with_context(|| format!("cannot join the cgroup at {}", door.display()))?;
     }
-    nix::unistd::sethostname(&launch.node).context("set the host name")?;
+    nix::unistd::sethostname(&launch.node).context("cannot set the host name")?;
     let kept = scratch::folders(&launch.node)?;
     scratch::skip_earlier_pids(&launch.node)?;
-    let disk = launch.disk.as_ref().map(Mounting::begin).transpose().context("have a disk")?;
+    let disk = launch
+        .disk
+        .as_ref()
+        .map(Mounting::begin)
+        .transpose()
+        .context("cannot prepare the node's FUSE disk")?;
     let files = [launch.command.program.clone()]
         .into_iter()
         .filter(|program| !program.starts_with("/run/squall"))
@@ -192,18 +201,25 @@ pub fn init(spec: &str) -> Result<i32> {
     }
     let clock = launch.clock.as_ref().map(|clock| &*clock.page);
     match disk {
-        Some(disk) => disk.finish(clock).context("mount the node's disk")?,
+        Some(disk) => disk.finish(clock).context("cannot mount the node's FUSE disk")?,
         // Without it the store still runs, and its log says what is missing.
         None => drop(squall_nemeses::syscalls::intercept(clock, false)),
     }
     mounts::guard_sysctls()?;
     if let Some(container) = Container::of(&launch.command)? {
-        container.build(clock).context("build the file tree of the image")?;
+        container
+            .build(clock)
+            .context("cannot build the container's file system from the image")?;
     }
     // Ends when our pid was told.
-    std::io::stdin().read_to_end(&mut Vec::new()).context("wait for the launcher")?;
+    std::io::stdin()
+        .read_to_end(&mut Vec::new())
+        .context("cannot wait for the node's launcher process")?;
 
-    let log = std::io::stderr().as_fd().try_clone_to_owned().context("share the log")?;
+    let log = std::io::stderr()
+        .as_fd()
+        .try_clone_to_owned()
+        .context("cannot duplicate the log's file descriptor")?;
     let mut node = Command::new(&launch.command.program);
     node.args(&launch.command.args)
         .env_clear()
@@ -216,13 +232,15 @@ pub fn init(spec: &str) -> Result<i32> {
         .stdout(log);
     let (node, follower) = start(&mut node, launch.clock.as_ref())?;
     tell("started")?;
-    let node = Pid::from_raw(i32::try_from(node.id()).context("a pid fits 31 bits")?);
+    let node = Pid::from_raw(
+        i32::try_from(node.id()).context("the process ID does not fit into 31 bits")?,
+    );
     loop {
         if let Some(code) = reap(node, follower.as_ref())? {
             say_left_behind(code);
             return Ok(code);
         }
-        let signal = signals.read_signal().context("read a signal")?;
+        let signal = signals.read_signal().context("cannot read a signal")?;
         if signal.is_some_and(|signal| signal.ssi_signo == Signal::SIGTERM as u32) {
             // The node may have died this moment; the next round reaps it.
             let _ = nix::sys::signal::kill(node, Signal::SIGTERM);
@@ -240,7 +258,7 @@ fn start(node: &mut Command, clock: Option<&NodeClock>) -> Result<(Child, Option
         }
         None => {
             let child = spawn_unblocked(node)
-                .with_context(|| format!("start {}", node.get_program().display()))?;
+                .with_context(|| format!("cannot start {}", node.get_program().display()))?;
             Ok((child, None))
         }
     }
@@ -260,7 +278,8 @@ fn say_left_behind(code: i32) {
     if code == 0 && !others.is_empty() {
         let _ = writeln!(
             std::io::stderr(),
-            "squall: the first process ended with exit status 0 and left `{}` behind: start it in the foreground",
+            "squall: the node's main process exited with status 0 and left `{}` running in the \
+             background; run the server in the foreground",
             Vec::from_iter(others).join("`, `")
         );
     }
@@ -271,7 +290,7 @@ fn tell(line: &str) -> Result<()> {
     let mut status = std::io::stdout().lock();
     writeln!(status, "{line}")
         .and_then(|()| status.flush())
-        .with_context(|| format!("tell `{line}`"))
+        .with_context(|| format!("cannot report `{line}` to the harness"))
 }
 
 /// Reaps every dead child, and lets those go on that are followed; the exit code to mirror once the

@@ -32,7 +32,7 @@ pub(super) fn folders(node: &str) -> Result<Vec<(&'static str, PathBuf)>> {
         let path = Path::new(FOLDER).join(node).join(name);
         fs::create_dir_all(&path)
             .and_then(|()| fs::set_permissions(&path, Permissions::from_mode(0o1777)))
-            .with_context(|| format!("create {}", path.display()))?;
+            .with_context(|| format!("cannot create {}", path.display()))?;
         Ok((seen, path))
     };
     KEPT.into_iter().map(make).collect()
@@ -73,7 +73,8 @@ pub(super) fn skip_earlier_pids(node: &str) -> Result<()> {
     let counter = Path::new(FOLDER).join(node).join("starts");
     let n_earlier: u32 =
         fs::read_to_string(&counter).ok().and_then(|it| it.parse().ok()).unwrap_or(0);
-    fs::write(&counter, (n_earlier + 1).to_string()).context("count the node's starts")?;
+    fs::write(&counter, (n_earlier + 1).to_string())
+        .context("cannot update the node's start counter")?;
     if n_earlier == 0 {
         return Ok(());
     }
@@ -84,7 +85,10 @@ pub(super) fn skip_earlier_pids(node: &str) -> Result<()> {
     // This file needs a kernel with CONFIG_CHECKPOINT_RESTORE.
     if fs::write("/proc/sys/kernel/ns_last_pid", (range * size).to_string()).is_err() {
         for _ in 0..range * PID_RANGE_BY_THREADS {
-            let _ = std::thread::Builder::new().spawn(|| ()).context("skip a process id")?.join();
+            let _ = std::thread::Builder::new()
+                .spawn(|| ())
+                .context("cannot skip a process ID")?
+                .join();
         }
     }
     Ok(())

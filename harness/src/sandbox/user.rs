@@ -81,17 +81,18 @@ pub fn kill_group(leader: Option<u32>) {
 /// # Errors
 /// Names the step that failed.
 pub fn become_and_run(task: &str) -> Result<i32> {
-    let task: Task = codec::from_json(task).context("read the task")?;
+    let task: Task = codec::from_json(task).context("cannot parse the node's command")?;
     become_node()?;
     if let Some(folder) = &task.folder {
-        std::env::set_current_dir(folder).with_context(|| format!("enter {}", folder.display()))?;
+        std::env::set_current_dir(folder)
+            .with_context(|| format!("cannot change to the directory {}", folder.display()))?;
     }
     if let Some((line, mark)) = task.first.as_ref().filter(|(_, mark)| !mark.exists()) {
         begin(line, mark)?;
     }
     let home = std::env::var_os("HOME").unwrap_or_else(|| COMMANDS_HOME.into());
     let error = Command::new("/bin/sh").args(["-c", &task.run]).env("HOME", home).exec();
-    Err(error).context("start /bin/sh")
+    Err(error).context("cannot start /bin/sh")
 }
 
 /// Leaves root for a user namespace in which the same id is [`ID`].
@@ -102,34 +103,36 @@ fn become_node() -> Result<()> {
 /// Leaves root for a user namespace in which the same ids are these.
 pub(super) fn become_id(new_uid: u32, new_gid: u32) -> Result<()> {
     let (uid, gid) = (nix::unistd::geteuid(), nix::unistd::getegid());
-    nix::sched::unshare(CloneFlags::CLONE_NEWUSER).context("make a user namespace for the node")?;
-    fs::write("/proc/self/setgroups", "deny").context("give up the groups")?;
+    nix::sched::unshare(CloneFlags::CLONE_NEWUSER)
+        .context("cannot create a user namespace for the node")?;
+    fs::write("/proc/self/setgroups", "deny").context("cannot disable setgroups")?;
     fs::write("/proc/self/uid_map", format!("{new_uid} {uid} 1\n"))
-        .context("become the node's user")?;
+        .context("cannot switch to the node's user")?;
     fs::write("/proc/self/gid_map", format!("{new_gid} {gid} 1\n"))
-        .context("become the node's group")
+        .context("cannot switch to the node's group")
 }
 
 /// Runs the line in the empty folder. A line that was killed half-way begins anew; what it wrote is
 /// durable before the mark says so.
 fn begin(line: &str, mark: &Path) -> Result<()> {
-    let folder = std::env::current_dir().context("find the current folder")?;
+    let folder = std::env::current_dir().context("cannot determine the current directory")?;
     empty(&folder)?;
-    let status = Command::new("/bin/sh").args(["-c", line]).status().context("start /bin/sh")?;
+    let status =
+        Command::new("/bin/sh").args(["-c", line]).status().context("cannot start /bin/sh")?;
     if !status.success() {
-        bail!("`init` ends with {status}");
+        bail!("the `init` command failed with {status}");
     }
-    sync_tree(&folder).context("make what `init` wrote durable")?;
-    fs::write(mark, "").with_context(|| format!("write {}", mark.display()))
+    sync_tree(&folder).context("cannot sync the files that `init` wrote")?;
+    fs::write(mark, "").with_context(|| format!("cannot write {}", mark.display()))
 }
 
 /// Removes all that is in a folder.
 pub(super) fn empty(folder: &Path) -> Result<()> {
-    for entry in fs::read_dir(folder).context("empty the folder")? {
-        let path = entry.context("empty the folder")?.path();
+    for entry in fs::read_dir(folder).context("cannot empty the directory")? {
+        let path = entry.context("cannot empty the directory")?.path();
         let is_folder = path.symlink_metadata().is_ok_and(|data| data.is_dir());
         let removed = if is_folder { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
-        removed.with_context(|| format!("remove {}", path.display()))?;
+        removed.with_context(|| format!("cannot remove {}", path.display()))?;
     }
     Ok(())
 }
@@ -162,8 +165,9 @@ pub(super) fn set_home(home: &str) -> Result<()> {
     if !users.contains(&line) || home.contains([':', '\n']) {
         return Ok(());
     }
-    fs::write(&own, users.replace(&line, &passwd_line(home))).context("write the node's users")?;
-    rustix::mount::mount_bind(&own, passwd).context("cover /etc/passwd")
+    fs::write(&own, users.replace(&line, &passwd_line(home)))
+        .context("cannot write the node's passwd file")?;
+    rustix::mount::mount_bind(&own, passwd).context("cannot mount over /etc/passwd")
 }
 
 /// Lets programs inside find the user `node` and the hosts by name: `n1`, `n2`, …
@@ -185,15 +189,18 @@ pub fn name_users_and_hosts<'a>(
         ("group", format!("root:x:0:\nnode:x:{ID}:\nnogroup:x:65534:\n")),
         ("hosts", format!("127.0.0.1 localhost\n::1 localhost\n{hosts}")),
         // A server that looks up the names of its clients would wait for one that nobody reaches.
-        ("resolv.conf", "# There is no name server here: /etc/hosts has all names.\n".into()),
+        (
+            "resolv.conf",
+            "# The sandbox has no name server; all host names are in /etc/hosts.\n".into(),
+        ),
     ];
     for (name, text) in files {
         let (from, to) = (Path::new(NAMES).join(name), Path::new("/etc").join(name));
-        fs::write(&from, text).with_context(|| format!("write {}", from.display()))?;
+        fs::write(&from, text).with_context(|| format!("cannot write {}", from.display()))?;
         // A file system without the file has nothing to cover, and its programs do not look there.
         if to.exists() {
             rustix::mount::mount_bind(&from, &to)
-                .with_context(|| format!("cover {}", to.display()))?;
+                .with_context(|| format!("cannot mount over {}", to.display()))?;
         }
     }
     Ok(())

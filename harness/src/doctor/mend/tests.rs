@@ -29,7 +29,7 @@ fn check(mechanism: Feature, step: &str, errno: Errno, host: &Host, expected: &[
 fn ubuntu_refuses_at_any_of_three_steps_for_one_reason() {
     let ubuntu =
         Host { apparmor_restricts_userns: Some(1), distribution: Distribution::Ubuntu, ..user() };
-    for step in ["unshare(NEWUSER)", "write uid_map", "make mounts private"] {
+    for step in ["unshare(NEWUSER)", "cannot write uid_map", "cannot make mounts private"] {
         check(
             Feature::UserNamespace,
             step,
@@ -89,7 +89,7 @@ fn a_container_is_given_its_engines_flags() {
     );
     check(
         Feature::Tun,
-        "open /dev/net/tun",
+        "cannot open /dev/net/tun",
         Errno::EPERM,
         &container(),
         &["docker run --device /dev/net/tun …"],
@@ -115,7 +115,7 @@ fn root_is_never_told_to_become_root() {
         &root,
         &["sysctl -w user.max_user_namespaces=15000"],
     );
-    check(Feature::CgroupV1, "mkdir in /x", Errno::EACCES, &root, &[]);
+    check(Feature::CgroupV1, "cannot create a cgroup in /x", Errno::EACCES, &root, &[]);
 }
 
 #[test]
@@ -145,8 +145,14 @@ fn netem_is_in_another_package_per_distribution() {
 #[test]
 fn groups_devices_and_tracing_have_their_own_mends() {
     let delegate = "systemd-run --user --scope -p Delegate=yes /home/ada/squall doctor";
-    check(Feature::CgroupV2, "mkdir in /x", Errno::EACCES, &user(), &[delegate]);
-    check(Feature::Fuse, "open /dev/fuse", Errno::EACCES, &user(), &["sudo chmod 0666 /dev/fuse"]);
+    check(Feature::CgroupV2, "cannot create a cgroup in /x", Errno::EACCES, &user(), &[delegate]);
+    check(
+        Feature::Fuse,
+        "cannot open /dev/fuse",
+        Errno::EACCES,
+        &user(),
+        &["sudo chmod 0666 /dev/fuse"],
+    );
     let yama = Host { ptrace_scope: Some(2), ..user() };
     check(
         Feature::Ptrace,
@@ -170,12 +176,12 @@ fn a_missing_program_is_installed_by_the_distributions_tool() {
     assert_eq!(on(Distribution::Debian).reason, "iptables-legacy-restore is missing");
     assert_eq!(on(Distribution::Debian).mends[0].command, "sudo apt-get install iptables");
     assert_eq!(on(Distribution::Fedora).mends[0].command, "sudo dnf install iptables-legacy");
-    assert_eq!(on(Distribution::Other).mends[0].command, "install the package iptables");
+    assert_eq!(on(Distribution::Other).mends[0].command, "install the iptables package");
 }
 
 #[test]
 fn what_needs_another_mechanism_is_left_to_its_mend() {
-    let mut failure = Failure::refused("write uid_map", Errno::EPERM);
+    let mut failure = Failure::refused("cannot write uid_map", Errno::EPERM);
     failure.stage = Stage::Enter;
     let explanation = explain(Feature::Veth, &failure, &user());
     assert_eq!(explanation.reason, "not tested: needs user-namespace");

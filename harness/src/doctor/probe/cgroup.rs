@@ -44,10 +44,10 @@ pub(super) fn v2() -> Result<String, Failure> {
     };
     try_place(&place.folder)?;
     let controllers = fs::read_to_string(place.folder.join("cgroup.controllers"))
-        .step("read cgroup.controllers")?;
+        .step("cannot read cgroup.controllers")?;
     let controllers = controllers.trim();
     Ok(if controllers.is_empty() {
-        "freeze and kill only: no controllers".to_owned()
+        "no controllers are available, so only freeze and kill work".to_owned()
     } else {
         controllers.to_owned()
     })
@@ -73,9 +73,9 @@ fn group(folder: &Path, pid: u32) -> PathBuf {
 fn try_place(folder: &Path) -> Result<(), Failure> {
     let group = group(folder, std::process::id());
     remove_of_the_dead(folder);
-    fs::create_dir(&group).step(&format!("mkdir in {}", folder.display()))?;
+    fs::create_dir(&group).step(&format!("cannot create a cgroup in {}", folder.display()))?;
     let joined = join(&group);
-    let removed = remove(&group).step(&format!("rmdir {}", group.display()));
+    let removed = remove(&group).step(&format!("cannot remove the cgroup {}", group.display()));
     joined.and(removed)
 }
 
@@ -98,7 +98,7 @@ fn join(group: &Path) -> Result<(), Failure> {
     let sleeper = process::start_sleeper()?;
     let joined = inherit_cpus(group)
         .and_then(|()| fs::write(group.join("cgroup.procs"), sleeper.pid().to_string()))
-        .step(&format!("move a process into {}", group.display()));
+        .step(&format!("cannot move a process into {}", group.display()));
     let _ = kill(sleeper.pid(), Signal::SIGKILL);
     sleeper.wait()?;
     joined

@@ -50,7 +50,7 @@ pub(super) fn plain_namespaces() -> Result<String, Failure> {
 fn private_mount_namespace() -> Result<(), Failure> {
     unshare(CloneFlags::CLONE_NEWNS).step("unshare(NEWNS)")?;
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)
-        .step("make mounts private")
+        .step("cannot make mounts private")
 }
 
 /// One call per kind, so that a failure names the kind.
@@ -73,14 +73,16 @@ pub(super) fn other_users() -> Result<String, Failure> {
     if !geteuid().is_root() {
         users::enter().map_err(|refusal| match refusal {
             Refusal::Missing(program) => Failure::absent(program),
-            Refusal::NoRange(file, user) => Failure::said(file, format!("no line for {user}")),
+            Refusal::NoRange(file, user) => {
+                Failure::said(file, format!("no entry for the user {user}"))
+            }
             Refusal::Said(said) => Failure::said("newuidmap", said),
         })?;
     }
     if users::has_other_users() {
         return Ok(String::new());
     }
-    Err(Failure::said("uid_map", "root is the only user here"))
+    Err(Failure::said("uid_map", "only root is mapped in this user namespace"))
 }
 
 /// Enters a user namespace in which we are root; says which ids it has.
@@ -94,10 +96,14 @@ fn user_namespace() -> Result<&'static str, Failure> {
     let target = getpid();
     let mapper = fork::start(move || {
         let mut entered = [0u8; 1];
-        fs::File::from(go_reader).read_exact(&mut entered).step("wait for the namespace")?;
+        fs::File::from(go_reader)
+            .read_exact(&mut entered)
+            .step("cannot wait for the user namespace")?;
         if entered == [1] {
-            fs::write(format!("/proc/{target}/uid_map"), "0 0 65536").step("write uid_map")?;
-            fs::write(format!("/proc/{target}/gid_map"), "0 0 65536").step("write gid_map")?;
+            fs::write(format!("/proc/{target}/uid_map"), "0 0 65536")
+                .step("cannot write uid_map")?;
+            fs::write(format!("/proc/{target}/gid_map"), "0 0 65536")
+                .step("cannot write gid_map")?;
         }
         Ok(String::new())
     })?;
@@ -105,11 +111,11 @@ fn user_namespace() -> Result<&'static str, Failure> {
     // Told in both cases: the helper must end before this process goes on.
     fs::File::from(go_writer)
         .write_all(&[u8::from(entered.is_ok())])
-        .step("tell the map writer")?;
+        .step("cannot notify the process that writes the ID maps")?;
     let mapped = mapper.join();
     entered?;
     match mapped {
-        Ok(_) => Ok("ids 0-65535 mapped"),
+        Ok(_) => Ok("IDs 0-65535 are mapped"),
         // Root that owns fewer ids itself (a container, a nested namespace) still has its own.
         Err(_) => map_one(uid.as_raw(), gid.as_raw()),
     }
@@ -118,8 +124,8 @@ fn user_namespace() -> Result<&'static str, Failure> {
 fn map_one(uid: u32, gid: u32) -> Result<&'static str, Failure> {
     // Without this the kernel refuses the gid map of an unprivileged writer (user_namespaces(7),
     // since Linux 3.19).
-    fs::write("/proc/self/setgroups", "deny").step("write setgroups")?;
-    fs::write("/proc/self/uid_map", format!("0 {uid} 1")).step("write uid_map")?;
-    fs::write("/proc/self/gid_map", format!("0 {gid} 1")).step("write gid_map")?;
-    Ok("own id mapped")
+    fs::write("/proc/self/setgroups", "deny").step("cannot write setgroups")?;
+    fs::write("/proc/self/uid_map", format!("0 {uid} 1")).step("cannot write uid_map")?;
+    fs::write("/proc/self/gid_map", format!("0 {gid} 1")).step("cannot write gid_map")?;
+    Ok("only the current user's ID is mapped")
 }

@@ -17,7 +17,7 @@ pub(super) const PLACE: &str = "/tmp";
 pub(super) fn private_mounts() -> Result<String, Failure> {
     enter::sandbox(CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC)?;
     mount(Some("/"), PLACE, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)
-        .step("bind mount")?;
+        .step("cannot create a bind mount")?;
     nix::unistd::sethostname("squall-doctor").step("sethostname")?;
     Ok(String::new())
 }
@@ -25,7 +25,7 @@ pub(super) fn private_mounts() -> Result<String, Failure> {
 pub(super) fn tmpfs() -> Result<String, Failure> {
     enter::sandbox(CloneFlags::empty())?;
     mount_tmpfs()?;
-    fs::write(format!("{PLACE}/written"), "squall").step("write to the tmpfs")?;
+    fs::write(format!("{PLACE}/written"), "squall").step("cannot write to the tmpfs")?;
     Ok(String::new())
 }
 
@@ -34,12 +34,15 @@ pub(super) fn read_only_tree() -> Result<String, Failure> {
     // A mount below the root that is writable for sure, so that the recursion is seen to reach it.
     mount_tmpfs()?;
     let file = format!("{PLACE}/written");
-    fs::write(&file, "squall").step("write to the tmpfs")?;
+    fs::write(&file, "squall").step("cannot write to the tmpfs")?;
     set_read_only_recursively().step("mount_setattr(/, recursive, read-only)")?;
     match fs::write(&file, "again") {
         Err(error) if error.raw_os_error() == Some(Errno::EROFS as i32) => Ok(String::new()),
-        Err(error) => Err(Failure::io("write to a read-only mount", &error)),
-        Ok(()) => Err(Failure::said("write to a read-only mount", "the write was accepted")),
+        Err(error) => Err(Failure::io("test write to a read-only mount", &error)),
+        Ok(()) => Err(Failure::said(
+            "test write to a read-only mount",
+            "the write unexpectedly succeeded",
+        )),
     }
 }
 
@@ -62,7 +65,7 @@ pub(super) fn device_failure(path: &str, error: &std::io::Error) -> Failure {
     if error.kind() == std::io::ErrorKind::NotFound {
         Failure::absent(path)
     } else {
-        Failure::io(format!("open {path}"), error)
+        Failure::io(format!("cannot open {path}"), error)
     }
 }
 
@@ -74,7 +77,7 @@ pub(super) fn mount_tmpfs() -> Result<(), Failure> {
         MsFlags::MS_NOSUID | MsFlags::MS_NODEV,
         Some("size=1m"),
     )
-    .step("mount tmpfs")
+    .step("cannot mount a tmpfs")
 }
 
 /// Makes every mount under / read-only for this mount namespace (mount_setattr(2), Linux 5.12).

@@ -80,9 +80,9 @@ impl Helper {
         self.answer
             .take(ANSWER_BYTES_MAX)
             .read_to_end(&mut line)
-            .step("read the helper's answer")?;
+            .step("cannot read the helper process's result")?;
         codec::from_bytes(&line)
-            .unwrap_or_else(|_| Err(Failure::said("helper", "ended without an answer")))
+            .unwrap_or_else(|_| Err(Failure::said("helper", "exited without reporting a result")))
     }
 
     /// Waits for its end, for a helper that is killed and never answers.

@@ -112,7 +112,7 @@ impl fmt::Display for Failure {
             write!(formatter, ": {}", self.said)?;
         }
         if self.stage == Stage::Absent {
-            formatter.write_str(" is not there")?;
+            formatter.write_str(" is missing")?;
         }
         Ok(())
     }

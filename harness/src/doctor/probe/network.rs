@@ -48,7 +48,7 @@ pub(super) fn forwarding() -> Result<String, Failure> {
     enter::sandbox(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWPID)?;
     fork::run(|| {
         process::mount_proc()?;
-        fs::write("/proc/sys/net/ipv4/ip_forward", "1").step("write net.ipv4.ip_forward")?;
+        fs::write("/proc/sys/net/ipv4/ip_forward", "1").step("cannot write net.ipv4.ip_forward")?;
         Ok(String::new())
     })
 }

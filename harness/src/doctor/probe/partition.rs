@@ -53,7 +53,9 @@ pub(super) fn nat() -> Result<String, Failure> {
             balancer.apply(all)?;
             balancer.apply(BalancerTrouble::default()).map(drop)
         };
-        balance().map_err(|error| Failure::said("balance by NAT", error.to_string()))?;
+        balance().map_err(|error| {
+            Failure::said("cannot set up NAT load balancing", error.to_string())
+        })?;
         Ok(String::new())
     })
 }
@@ -64,7 +66,7 @@ fn unusable(back_end: BackEnd, error: &str) -> Failure {
     if reason.ends_with("is not installed") {
         return Failure::absent(format!("{back_end}-restore"));
     }
-    Failure::said("cut a link", reason)
+    Failure::said("cannot cut a link", reason)
 }
 
 const QUEUE_RULES: &str =
@@ -76,7 +78,7 @@ pub(super) fn nfqueue() -> Result<String, Failure> {
     as_in_a_run(|| {
         load(&program, QUEUE_RULES)?;
         Netlink::open_netfilter()?.request("bind a socket to queue 0", bind_queue())?;
-        Ok(format!("by {}", base_name(&program)))
+        Ok(format!("using {}", base_name(&program)))
     })
 }
 
@@ -87,20 +89,20 @@ fn as_in_a_run(work: impl FnOnce() -> Result<String, Failure>) -> Result<String,
     fork::run(|| {
         process::mount_proc()?;
         mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), Some("size=1m"))
-            .step("mount tmpfs on /run")?;
+            .step("cannot mount a tmpfs on /run")?;
         work()
     })
 }
 
 fn load(program: &Path, rules: &str) -> Result<(), Failure> {
-    let step = format!("load a rule with {}", base_name(program));
+    let step = format!("cannot load a rule with {}", base_name(program));
     let mut child = Command::new(program)
         .arg("--noflush")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .step(&format!("run {}", program.display()))?;
+        .step(&format!("cannot run {}", program.display()))?;
     let mut stdin = child.stdin.take().expect("stdin was asked to be a pipe");
     // A program that refuses early closes the pipe; what it says is worth more than the broken
     // pipe.

@@ -32,16 +32,16 @@ const SHIFT_S: i64 = 1000;
 const READ_WITHIN_S: u64 = 100;
 
 /// The step that containers refuse by covering parts of /proc; several probes need it.
-pub(in crate::doctor) const MOUNT_PROC: &str = "mount proc";
+pub(in crate::doctor) const MOUNT_PROC: &str = "cannot mount /proc";
 
 pub(super) fn pid_namespace() -> Result<String, Failure> {
     enter::sandbox(CloneFlags::CLONE_NEWPID)?;
     fork::run(|| {
         mount_proc()?;
-        let own = fs::read_link("/proc/self").step("read /proc/self")?;
+        let own = fs::read_link("/proc/self").step("cannot read /proc/self")?;
         if getpid().as_raw() != 1 || own.as_os_str() != "1" {
             return Err(Failure::said(
-                "pid 1 of the namespace",
+                "the probe is not pid 1 in its namespace",
                 format!("pid {}, /proc/self -> {}", getpid(), own.display()),
             ));
         }
@@ -59,12 +59,13 @@ pub(super) fn mount_proc() -> Result<(), Failure> {
 pub(super) fn time_namespace() -> Result<String, Failure> {
     enter::sandbox(CloneFlags::empty())?;
     time::separate().step("unshare(NEWTIME)")?;
-    time::set_ahead(SHIFT_S.unsigned_abs()).step("write timens_offsets")?;
+    time::set_ahead(SHIFT_S.unsigned_abs()).step("cannot write timens_offsets")?;
     let mut child = Command::new("/proc/self/exe");
     child.args(["__probe", MONOTONIC]).stdin(Stdio::null()).stdout(Stdio::piped());
-    let child = time::spawn(&mut child).step("start a process in a time namespace")?;
-    let said = child.wait_with_output().step("wait for a process in a time namespace")?.stdout;
-    is_ahead(&said, monotonic_s(), "read the shifted clock")
+    let child = time::spawn(&mut child).step("cannot start a process in a time namespace")?;
+    let said =
+        child.wait_with_output().step("cannot wait for a process in a time namespace")?.stdout;
+    is_ahead(&said, monotonic_s(), "cannot verify the shifted monotonic clock")
 }
 
 /// What the monotonic clock of this process shows, in seconds.
@@ -102,12 +103,15 @@ fn kill_by_pidfd(pid: rustix::process::Pid) -> Result<(), Failure> {
     rustix::process::pidfd_send_signal(&pidfd, rustix::process::Signal::KILL)
         .step("pidfd_send_signal")?;
     let limit = Timespec { tv_sec: GONE_WITHIN.as_secs().cast_signed(), tv_nsec: 0 };
-    let n_ready =
-        poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&limit)).step("poll a pidfd")?;
+    let n_ready = poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&limit))
+        .step("cannot poll a pidfd")?;
     if n_ready == 1 {
         Ok(())
     } else {
-        Err(Failure::said("poll a pidfd", "a killed process did not become readable within 1 s"))
+        Err(Failure::said(
+            "cannot poll a pidfd",
+            "the pidfd of a killed process did not become readable within 1 s",
+        ))
     }
 }
 
@@ -137,9 +141,9 @@ fn read_moved_clock() -> Result<String, Failure> {
     }
     let mut said = Vec::new();
     if let Some(stdout) = &mut reader.stdout {
-        stdout.read_to_end(&mut said).step("read the answer of a traced program")?;
+        stdout.read_to_end(&mut said).step("cannot read the output of a traced program")?;
     }
-    is_ahead(&said, wall_s(), "read the moved clock")
+    is_ahead(&said, wall_s(), "cannot verify the shifted wall clock")
 }
 
 /// What the wall clock of this process shows, in seconds.
@@ -162,5 +166,5 @@ fn is_ahead(said: &[u8], true_s: i64, step: &str) -> Result<String, Failure> {
     if ahead_s.abs_diff(SHIFT_S) < READ_WITHIN_S {
         return Ok(String::new());
     }
-    Err(Failure::said(step, format!("{ahead_s} s ahead instead of {SHIFT_S} s")))
+    Err(Failure::said(step, format!("the clock is {ahead_s} s ahead instead of {SHIFT_S} s")))
 }

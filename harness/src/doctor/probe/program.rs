@@ -32,9 +32,9 @@ fn version(program: PathBuf, argument: &str) -> Result<String, Failure> {
         .arg(argument)
         .stdin(Stdio::null())
         .output()
-        .step(&format!("run {shown}"))?;
+        .step(&format!("cannot run {shown}"))?;
     if !output.status.success() {
-        return Err(Failure::said(format!("run {shown} {argument}"), said(&output)));
+        return Err(Failure::said(format!("`{shown} {argument}` failed"), said(&output)));
     }
     let first = clean(&output.stdout).lines().next().unwrap_or_default().to_owned();
     Ok(format!("{first} at {shown}"))
