@@ -81,6 +81,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "chrono",
             "clap",
             "clap_complete",
+            "clap_mangen",
             "divan",
             "flate2",
             "hdrhistogram",

@@ -19,6 +19,7 @@ mod kv;
 mod list;
 mod live;
 mod maelstrom;
+mod man;
 mod many;
 mod network;
 mod overview;
@@ -31,6 +32,7 @@ mod refusal;
 mod replay;
 mod run;
 mod serve;
+mod short_help;
 mod show;
 mod shrink;
 mod sim;
@@ -54,7 +56,7 @@ use crate::report::stdout;
 use crate::sandbox::enter::Orders;
 use crate::sandbox::groups;
 
-/// Tests a distributed store under injected faults, and proves whether its answers were consistent.
+/// Jepsen-style testing for distributed databases: inject faults and check consistency
 #[derive(Debug, Parser)]
 #[command(
     name = "squall",
@@ -72,66 +74,71 @@ struct Cli {
     verb: Verb,
 }
 
-// Only the flags of the verb that was typed are made: those of all 24 take a millisecond.
+// Only the flags of the verb that was typed are made: those of all verbs take a millisecond.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 enum Verb {
-    /// Starts a cluster, injects faults while clients work, and judges what the clients saw
+    /// Start a cluster, run a workload while injecting faults, and check the history
     Run(Flags<run::RunArgs>),
-    /// Writes a cluster file to begin with: how a database is started and asked
+    /// Create a starter cluster file, which defines how to run and query a database
     #[command(name = "init")]
     Template(Flags<init::InitArgs>),
-    /// Judges a saved run or a history file, without running anything
+    /// Check a saved run or a history file for consistency violations
     Check(Flags<check::CheckArgs>),
-    /// Runs a saved run or history again, and says how often its violation comes again
+    /// Rerun a saved run or history, and report how often its violation recurs
     Replay(Flags<replay::ReplayArgs>),
-    /// Makes a failed run smaller: fewer faults, nodes and clients, and the same violation
+    /// Minimize a failed run: reproduce its violation with fewer faults, nodes and clients
     Shrink(Flags<shrink::ShrinkArgs>),
-    /// Finds the revision of a store that brought a violation
+    /// Find the Git commit that introduced a violation
     Bisect(Flags<bisect::BisectArgs>),
-    /// Writes a run into one file, for `squall replay` on another machine
+    /// Archive a run in one file, for `squall replay` on another machine
     Pack(Flags<pack::PackArgs>),
-    /// Writes the report page of a saved run again, or that of many nights
+    /// Regenerate the HTML report of a run, or summarize several fuzzing campaigns
     Report(Flags<page::ReportArgs>),
-    /// Shows runs, nights, comparisons and release checks in a browser
+    /// Browse runs, fuzzing campaigns, comparisons and release gates in a web browser
     Serve(Flags<serve::ServeArgs>),
-    /// Prints one operation of a run with its exact times and values
+    /// Print one operation of a history with its exact times and values
     Show(Flags<show::ShowArgs>),
-    /// Converts a saved history for other checkers
+    /// Convert a saved history for other checkers, such as Knossos and Elle
     Export(Flags<export::ExportArgs>),
-    /// Prints the plan that `run` would execute with the same flags
+    /// Print the plan (settings and fault schedule) that `squall run` would execute
     Plan(Flags<plan::PrintArgs>),
-    /// Checks what this machine supports, and prints the command that fixes each gap
+    /// Check what this machine supports, or test the clients of a cluster file
     Doctor(Flags<DoctorArgs>),
-    /// Lists systems, workloads, faults or planted bugs
+    /// List the available systems, workloads, faults or planted bugs
     List(Flags<list::ListArgs>),
-    /// Plays thousands of runs of Squall's own stores in a simulator
+    /// Test a built-in store with thousands of runs in a deterministic simulator
     Sim(Flags<Box<sim::SimArgs>>),
-    /// Tests for hours: many runs with drawn settings and faults, and one verdict over all
+    /// Run a fuzzing campaign: many runs with random settings and faults, and one verdict
     ///
-    /// Failures that look alike are one group. The first run of each is repeated and made smaller,
-    /// and so is every tenth. That takes at most a fifth of the time.
+    /// Similar failures are grouped. The first failed run of each group, and every tenth one, is
+    /// rerun and minimized. These reruns take at most a fifth of the time.
     Fuzz(Flags<fuzz::FuzzArgs>),
-    /// Judges the folders that several machines wrote with `squall fuzz --shard`
+    /// Combine the results of `squall fuzz --shard` from several machines into one verdict
     Merge(Flags<fuzz::MergeArgs>),
-    /// Runs settings side by side, with what theory says of each
+    /// Compare configurations of a store with each other and with theoretical predictions
     Compare(Flags<compare::CompareArgs>),
-    /// Plays the checks that a version must pass before it ships
+    /// Run a release gate: the checks that a version must pass before it ships
     Gate(Flags<gate::GateArgs>),
-    /// Finds published bugs of released databases on this machine
+    /// Reproduce published bugs of released databases on this machine
     Demo(Flags<demo::DemoArgs>),
-    /// Measures how many planted bugs Squall finds
+    /// Measure how many of the bugs planted in the built-in stores Squall detects
     Zoo(Flags<zoo::ZooArgs>),
-    /// Runs one node of Squall's own stores
+    /// Run one node of a built-in store
     Node(Flags<squall_node::cli::NodeCommand>),
-    /// Sends one request to a node of Squall's own stores
+    /// Send one request to a node of a built-in store
     Kv(Flags<kv::KvArgs>),
-    /// Runs a node of the Maelstrom exercises within a cluster file, or asks one
+    /// Run or query a node written for Jepsen's Maelstrom (used in cluster files)
     Maelstrom(Flags<maelstrom::MaelstromArgs>),
-    /// Prints shell completions
+    /// Print a shell completion script
     Completions {
-        /// The shell to complete for
+        /// Shell to generate completions for
         shell: clap_complete::Shell,
+    },
+    /// Write man pages for all commands to a directory
+    Man {
+        /// Directory to write the pages to, such as ~/.local/share/man/man1; created if missing
+        directory: PathBuf,
     },
 
     #[command(name = "__enter", hide = true)]
@@ -223,18 +230,19 @@ enum Verb {
 
 #[derive(Debug, clap::Args)]
 struct DoctorArgs {
-    /// A cluster file, whose clients are examined: do they tell the truth about what happened? If
-    /// omitted, the machine is examined
+    /// Cluster file whose clients to self-test, to verify that they report the outcome of each
+    /// operation correctly. If omitted, Squall checks this machine and prints a command to fix each
+    /// missing feature
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Prints the report as JSON
+    /// Print the report as JSON
     #[arg(long)]
     json: bool,
-    /// How long a restart and a failover of the store may each take. The default is 45s, and more
-    /// with `returns` or `takes_over` in the file
+    /// Time to wait for a node restart, and for a failover, during the client self-test [default:
+    /// 45s, or longer if the cluster file sets `returns` or `takes_over`]
     #[arg(long, value_name = "TIME", requires = "file", value_parser = crate::parse::duration::parse_time_ms)]
     wait: Option<u64>,
-    /// Dies with the run it describes
+    /// Exit when the parent process exits
     #[arg(long, hide = true)]
     of_run: bool,
 }
@@ -252,7 +260,10 @@ pub fn main() -> ExitCode {
         Err(error) => {
             let code = if error.use_stderr() { exit::USAGE } else { exit::VALID };
             // Nothing sensible is left to do if even the error cannot be printed.
-            let _ = slips::helped(error, &words).print();
+            let _ = match short_help::requested(&error, &words) {
+                Some(mut command) => command.print_help(),
+                None => slips::helped(error, &words).print(),
+            };
             return ExitCode::from(code);
         }
     };
@@ -303,6 +314,7 @@ fn dispatch(verb: Verb) -> anyhow::Result<u8> {
         Verb::Kv(args) => kv::talk(&args),
         Verb::Maelstrom(args) => maelstrom::maelstrom(&args),
         Verb::Completions { shell } => completions(shell),
+        Verb::Man { directory } => man::write_all(&directory),
         Verb::Enter { user_namespace, orders, folder } => {
             hidden(crate::sandbox::enter::enter(&folder, &orders, user_namespace))
         }
@@ -361,7 +373,7 @@ fn doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
         stdout::print(&exact::ready());
         for group in &leftovers {
             stdout::print(&format!(
-                "removed a control group that a killed run had left: {}\n",
+                "removed a cgroup left behind by a killed run: {}\n",
                 group.display()
             ));
         }

@@ -7,12 +7,12 @@ use clap::builder::Styles;
 
 /// Headings, and the commands below each.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Test a store", &["run", "init", "demo", "doctor", "list", "plan"]),
-    ("Judge and look", &["check", "report", "show", "serve", "export"]),
+    ("Test a database", &["run", "init", "demo", "doctor", "list", "plan"]),
+    ("Check and inspect results", &["check", "report", "show", "serve", "export"]),
     ("Reproduce a violation", &["replay", "shrink", "bisect", "pack"]),
-    ("Many runs", &["fuzz", "merge", "compare", "gate"]),
-    ("Squall's own stores", &["sim", "zoo", "node", "kv"]),
-    ("More", &["maelstrom", "completions"]),
+    ("Run many tests", &["fuzz", "merge", "compare", "gate"]),
+    ("Squall's built-in stores", &["sim", "zoo", "node", "kv"]),
+    ("Other commands", &["maelstrom", "completions", "man"]),
 ];
 
 /// The program with its commands in groups.

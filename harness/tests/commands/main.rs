@@ -17,6 +17,7 @@ mod model_programs;
 mod models;
 mod nights;
 mod plans;
+mod reference;
 mod releases;
 mod saved_runs;
 mod sim;

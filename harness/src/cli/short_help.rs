@@ -1,0 +1,61 @@
+//! `squall run -h`: the common options, on one screen of 80 by 24 characters.
+//!
+//! The summary is built only when it is requested, so it affects neither `--help` nor start-up time.
+
+use clap::error::ErrorKind;
+use clap::{Arg, Command, CommandFactory};
+
+use super::Cli;
+
+/// The ids of the common arguments in the order shown, each with a description that fits one line.
+const COMMON: &[(&str, &str)] = &[
+    ("system", "A cluster file, or quorum, raft or etcd [default: ./squall.toml]"),
+    ("time", "Length of the run, such as 30s or 2m [default: 15s]"),
+    ("seed", "Seed for the fault schedule and the workload"),
+    ("faults", "Faults to inject (see `squall list faults`)"),
+    ("workload", "Workload to run (see `squall list workloads`)"),
+    ("nodes", "Number of nodes"),
+    ("clients", "Number of clients"),
+    ("rate", "Total operations per second"),
+    ("runs", "Number of runs; stops at a violation"),
+    ("program", "Binary or container image to test"),
+    ("out", "Directory for saved runs"),
+    ("verbose", "Also print detailed statistics"),
+    ("help", "Print this summary"),
+];
+
+const FOOTER: &str = "Without a cluster file, Squall tests its built-in `quorum` store.\n\
+                      Use `squall run --help` to see all options.";
+
+/// The command whose help is the summary, if parsing ended because of `squall run -h`.
+pub(super) fn requested(error: &clap::Error, words: &[String]) -> Option<Command> {
+    let flag = words.iter().find(|word| ["-h", "--help"].contains(&word.as_str()))?;
+    if error.kind() != ErrorKind::DisplayHelp || words.get(1)? != "run" || flag != "-h" {
+        return None;
+    }
+    let mut program = Cli::command();
+    program.build();
+    Some(program.find_subcommand("run")?.clone().mut_args(summarized).after_help(FOOTER))
+}
+
+fn summarized(argument: Arg) -> Arg {
+    match COMMON.iter().position(|(id, _)| argument.get_id() == id) {
+        Some(index) => argument.help(COMMON[index].1).help_heading(None).display_order(index),
+        None => argument.hide(true),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_common_argument_exists() {
+        let mut program = Cli::command();
+        program.build();
+        let run = program.find_subcommand("run").expect("`run` is a command");
+        for (id, _) in COMMON {
+            assert!(run.get_arguments().any(|argument| argument.get_id() == id), "{id}");
+        }
+    }
+}
