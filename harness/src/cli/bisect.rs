@@ -14,24 +14,25 @@ use crate::report::words::shown;
 /// What `squall bisect` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct BisectArgs {
-    /// Run folder, packed run or history file of the violation; `latest` is the last run
+    /// Run directory, run archive or history file that shows the violation; `latest` is the most
+    /// recent run
     #[arg(value_name = "RUN|FILE")]
     input: PathBuf,
 
-    /// A revision without the violation
+    /// A revision that does not have the bug
     #[arg(long, value_name = "REV")]
     good: String,
 
-    /// A later revision with it
+    /// A later revision that has the bug
     #[arg(long, value_name = "REV", default_value = "HEAD")]
     bad: String,
 
-    /// Shell command that builds the store; it runs in a worktree of its own
+    /// Shell command that builds the store; it runs in a separate Git worktree
     #[arg(long, value_name = "COMMAND")]
     build: String,
 
-    /// The program that the build makes, as a path below the worktree [default: the newest of
-    /// bin/etcd, target/release/squall and target/debug/squall]
+    /// Path of the built binary, relative to the worktree [default: the newest of bin/etcd,
+    /// target/release/squall and target/debug/squall]
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
 
@@ -39,11 +40,11 @@ pub(super) struct BisectArgs {
     #[arg(long, value_name = "DIR", default_value = ".")]
     repository: PathBuf,
 
-    /// Folder for the worktree and the runs [default: results/bisect-RUN]
+    /// Directory for the worktree and the test runs [default: results/bisect-RUN]
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
 
-    /// Folder with the run folders
+    /// Directory that contains the saved runs and `latest`
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
 
@@ -56,7 +57,7 @@ pub(super) fn bisect(args: &BisectArgs) -> Result<u8> {
     let input = history_file::open(&args.input, &args.out)?;
     let broken = Broken::expected(&input, &args.history)?;
     let recalled = Recalled::of(&input, &args.history, &[])?;
-    recalled.left_out.iter().for_each(|what| stdout::note(&format!("left out: {what}")));
+    recalled.left_out.iter().for_each(|what| stdout::note(&format!("incomplete replay: {what}")));
     let run = input.folder().map_or_else(|| args.input.clone(), |folder| folder.typed());
     let run = run.file_name().unwrap_or_default().display().to_string();
     let options = Options {
@@ -74,14 +75,17 @@ pub(super) fn bisect(args: &BisectArgs) -> Result<u8> {
         Bisected::NotBad(why) => (format!("UNKNOWN  {}\n", shown(&why)), exit::UNKNOWN),
         Bisected::Found { first, certainty, runs, skipped } => {
             let mut text = match &first[..] {
-                [one] => format!("The violation came with {}\n", shown(&one.name())),
+                [one] => format!("The violation was introduced by {}\n", shown(&one.name())),
                 several => {
                     let names = several.iter().map(|one| format!("  {}\n", shown(&one.name())));
-                    format!("The violation came with one of these:\n{}", names.collect::<String>())
+                    format!(
+                        "The violation was introduced by one of these commits:\n{}",
+                        names.collect::<String>()
+                    )
                 }
             };
             let percent = (certainty * 1_000.0).floor() / 10.0;
-            text.push_str(&format!("  certainty {percent} %, after {runs} runs\n"));
+            text.push_str(&format!("  confidence {percent} %, after {runs} runs\n"));
             for (revision, why) in skipped {
                 let line = format!("skipped {}: {why}", revision.name());
                 text.push_str(&format!("  {}\n", shown(&line)));

@@ -29,23 +29,25 @@ use crate::results::{Input, RunFolder};
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = [history_file::FORMATS, model_program::HELP].join("\n\n"))]
 pub(super) struct CheckArgs {
-    /// Run folder or history file to judge; `latest` is the last run, `-` is standard input
+    /// Run directory or history file to check; `latest` is the most recent run, and `-` reads
+    /// standard input
     #[arg(value_name = "RUN|FILE")]
     input: PathBuf,
 
-    /// Folder that holds `latest` and the run folders
+    /// Directory that contains the saved runs and `latest`
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
 
-    /// Also prints latencies, faults and node statistics, as a run does
+    /// Also print latencies, faults and node statistics
     #[arg(long)]
     numbers: bool,
 
     #[command(flatten)]
     wishes: Wishes,
 
-    /// Replays this proof of the history instead of judging it. Exit code: 0 if it proves every key
-    /// valid, 1 if it proves one invalid, 2 if it leaves some undecided
+    /// Verify a proof written by `--proof` instead of running the checker. The exit code is 0 if
+    /// the proof shows that every key is valid, 1 if it shows that a key is invalid, and 2 if it
+    /// leaves keys undecided
     #[arg(long, value_name = "PROOF", conflicts_with_all = ["numbers", "picture", "report", "proof", "budget", "model"])]
     verify: Option<PathBuf>,
 
@@ -77,18 +79,17 @@ impl CheckArgs {
 /// Files that the user wants beside the answer.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct Wishes {
-    /// Writes the violation to this file, as a web page with a picture; a name that ends in `.svg`
-    /// gets the picture alone
+    /// Write a diagram of the violation to this file, as an HTML page; if the name ends in `.svg`,
+    /// write only the image
     #[arg(long, value_name = "OUT.html")]
     picture: Option<PathBuf>,
 
-    /// Writes the whole report to this file, as a web page that needs nothing else; a name that
-    /// ends in `.json` gets the same as data
+    /// Write the full report to this file, as a self-contained HTML page; if the name ends in
+    /// `.json`, write it as JSON
     #[arg(long, value_name = "OUT.html")]
     report: Option<PathBuf>,
 
-    /// Writes the proof of each key's verdict to this file, as JSON lines that `--verify` can
-    /// replay
+    /// Write a proof of each key's verdict to this file, as JSON lines that `--verify` can check
     #[arg(long, value_name = "OUT.jsonl")]
     proof: Option<PathBuf>,
 }
@@ -194,10 +195,10 @@ pub(super) fn judge_and_print(
             .any(|object| object.verdict() == Verdict::Unknown);
     if ended_early {
         report.judgement.interrupted |= report.judgement.verdict == Verdict::Unknown;
-        report
-            .judgement
-            .notes
-            .push("judging was interrupted; keys that were not decided by then are unknown".into());
+        report.judgement.notes.push(
+            "the check was interrupted; keys that were still undecided are reported as unknown"
+                .into(),
+        );
     }
     report.judgement.notes.extend(input.folder().and_then(what_served));
     say_what_was_guessed(history, &report);
@@ -220,7 +221,7 @@ pub(super) fn judge_and_print(
     if done != (Done::Check { numbers: false }) {
         stdout::print(&report.numbers_text());
         // Not on stdout, which is the same on every machine.
-        stdout::note(&format!("judged in {:.2} s", deadline.elapsed().as_secs_f64()));
+        stdout::note(&format!("checked in {:.2} s", deadline.elapsed().as_secs_f64()));
     }
     stdout::print(&hints::text(&report, done, typed, input.folder()));
     stdout::print(&link);
@@ -242,8 +243,11 @@ fn say_what_ended(report: &mut Report, deadline: &Deadline) {
 fn refuse_to_overwrite(path: &Path, history: &Path) -> Result<()> {
     match (path.canonicalize(), history.canonicalize()) {
         (Ok(path), Ok(history)) if path == history => Err(usage(
-            format!("`{}` is the history itself and would be overwritten", path.display()),
-            "write to another file",
+            format!(
+                "cannot write to `{}`: it is the history file that is being checked",
+                path.display()
+            ),
+            "choose a different output file",
         )),
         _ => Ok(()),
     }
@@ -255,7 +259,7 @@ fn say_what_was_guessed(history: &History, report: &Report) {
     if examination.chosen == Chosen::Guessed && !history.operations.is_empty() {
         let name = examination.model.name();
         stdout::note(&format!(
-            "model guessed from the names of the operations: judged as {name} (`--model {name}`)"
+            "inferred the model from the operation names: checked as {name} (`--model {name}`)"
         ));
     }
 }
@@ -269,7 +273,7 @@ fn store(input: &Input, report: &Report) -> Result<WitnessAt> {
     match folder.write_judgement(&report.files()) {
         Ok(()) => Ok(WitnessAt::folder(folder)),
         Err(error) => {
-            stdout::note(&format!("cannot store the verdict: {error}"));
+            stdout::note(&format!("cannot save the verdict: {error}"));
             Ok(WitnessAt::Inline)
         }
     }
@@ -285,15 +289,12 @@ fn store_binary(folder: &RunFolder, history: &History) {
 /// Writes the picture where the user wants it, or says why there is none.
 fn store_picture(path: &Path, report: &Report) -> Result<()> {
     let Some(picture) = &report.picture else {
-        stdout::note("no picture written: no safety rule is broken");
+        stdout::note("no picture written: there is no safety violation to draw");
         return Ok(());
     };
     let is_svg = path.extension().is_some_and(|extension| extension == "svg");
     std::fs::write(path, if is_svg { &picture.svg } else { &picture.html }).map_err(|error| {
-        usage(
-            format!("cannot write `{}`: {error}", path.display()),
-            "choose a file that you can write",
-        )
+        usage(format!("cannot write `{}`: {error}", path.display()), "choose a writable path")
     })
 }
 

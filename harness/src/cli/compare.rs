@@ -21,27 +21,29 @@ use crate::systems::quorum::Versions;
 /// What `squall compare` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct CompareArgs {
-    /// Settings to compare, each as the options of `squall run` that make it: `"raft --nodes 5"`
-    /// [default: a quorum store with the numbers below]
-    #[arg(value_name = "SETTING")]
+    /// Configurations to compare, each a quoted string of `squall run` arguments, such as `"raft
+    /// --nodes 5"` [default: the `quorum` store with every combination of `--r` and `--w`]
+    #[arg(value_name = "CONFIGURATION")]
     settings: Vec<String>,
 
-    /// quorum: replicas of each key [default: 3]
+    /// quorum: number of replicas of each key [default: 3]
     #[arg(long, value_name = "NUM")]
     n: Option<u32>,
 
-    /// quorum: replies that a read waits for, as a number or a range [default: 1..N]
+    /// quorum: number of replies that a read waits for, as a number or a range [default: 1..N]
     #[arg(long, value_name = "RANGE", value_parser = range)]
     r: Option<Range>,
 
-    /// quorum: acknowledgements that a write waits for, as a number or a range [default: 1..N]
+    /// quorum: number of acknowledgements that a write waits for, as a number or a range [default:
+    /// 1..N]
     #[arg(long, value_name = "RANGE", value_parser = range)]
     w: Option<Range>,
 
-    /// quorum: write-back of reads, each value a setting of its own: `on,off`
+    /// quorum: whether reads write the value back to a quorum before they return; `on,off` compares
+    /// both
     #[arg(
         long,
-        value_name = "HOW",
+        value_name = "on|off",
         value_delimiter = ',',
         default_value = "on",
         hide_possible_values = true
@@ -52,7 +54,7 @@ pub(super) struct CompareArgs {
     #[arg(long, hide = true)]
     no_write_back_too: bool,
 
-    /// quorum: where versions come from, each scheme a setting of its own: `quorum,wall-clock`
+    /// quorum: comma-separated versioning schemes to compare, such as `quorum,wall-clock`
     #[arg(
         long,
         value_name = "SCHEMES",
@@ -62,41 +64,44 @@ pub(super) struct CompareArgs {
     )]
     versions: Vec<Versions>,
 
-    /// Comma-separated storms, each a row: kinds of faults joined by `+`, or a profile
-    #[arg(long, value_name = "STORMS", value_delimiter = ',', default_value = "none,storm")]
+    /// Comma-separated sets of faults to test each configuration under, one table row each. A set
+    /// is a fault profile, or fault kinds joined by `+`
+    #[arg(long, value_name = "FAULTS", value_delimiter = ',', default_value = "none,storm")]
     profiles: Vec<String>,
 
-    /// Numbers of clients with which each setting also runs at full speed: `4,8,16,32,64`. Five or
-    /// more show how it scales
+    /// Also run each configuration without a rate limit at these client counts, such as
+    /// `4,8,16,32,64`. With five or more counts, the report shows how throughput scales
     #[arg(long, value_name = "NUMS", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(3..=1_000))]
     concurrency: Vec<u32>,
 
-    /// What the store must promise, for the recommendation
-    #[arg(long, value_name = "PROMISE", value_enum, default_value_t)]
+    /// Guarantee that a configuration must provide to be recommended
+    #[arg(long, value_name = "GUARANTEE", value_enum, default_value_t)]
     guarantee: Guarantee,
 
-    /// Length of each run [default: 5s, or what `returns` and `takes_over` of a cluster file need]
+    /// Length of each run [default: 5s, or longer if the restart and failover times in a cluster
+    /// file (`returns`, `takes_over`) require it]
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     time: Option<u64>,
 
-    /// Runs of each setting under each storm
+    /// Number of runs of each configuration under each set of faults
     #[arg(long, value_name = "NUM", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     repetitions: u32,
 
-    /// Program under test, as with `squall run`. With several, each setting runs with each of them:
-    /// `--program old=PATH --program new=PATH`
+    /// Program under test, as for `squall run`. Repeat the option to run each configuration with
+    /// each program: `--program old=PATH --program new=PATH`
     #[arg(long, value_name = "[NAME=]PATH")]
     program: Vec<String>,
 
-    /// Seed for all random choices; if omitted, one is drawn and printed first
+    /// Seed for all random choices [default: a random seed, printed first]
     #[arg(long, value_name = "NUM")]
     seed: Option<u64>,
 
-    /// Keeps the folder of every run, not only of the first violation of each row
+    /// Keep the directory of every run. By default, only the first run with a violation is kept for
+    /// each table row
     #[arg(long)]
     keep_runs: bool,
 
-    /// Folder for the page and the tables [default: results/compare-SEED]
+    /// Directory for the HTML report and the tables [default: results/compare-SEED]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -116,7 +121,9 @@ fn range(text: &str) -> Result<Range, String> {
     let (from, to) = text.split_once("..").unwrap_or((text, text));
     let numbers = from.parse().ok().zip(to.parse().ok());
     let range = numbers.filter(|(from, to)| (1..=*to).contains(from));
-    range.map(|(from, to)| Range(from, to)).ok_or_else(|| "write a number, or 1..3".to_owned())
+    range
+        .map(|(from, to)| Range(from, to))
+        .ok_or_else(|| "expected a number, or a range such as 1..3".to_owned())
 }
 
 /// Runs and prints the table. Violations are what is measured here, so they do not make it fail.
@@ -141,7 +148,7 @@ pub(super) fn compare(args: &CompareArgs) -> Result<u8> {
     let choice = Choice::of(&played.cells, args.guarantee);
     let beside: Vec<_> = played.cells.iter().map(compare::beside).collect();
     let how = format!(
-        "seed {seed}, {} of {} s of each setting under each storm, in random order",
+        "seed {seed}, {} of {} s for each configuration and set of faults, in random order",
         plural(args.repetitions.into(), "run"),
         options.time_ms as f64 / 1e3,
     );
@@ -155,7 +162,7 @@ pub(super) fn compare(args: &CompareArgs) -> Result<u8> {
     };
     let text = report::text(&report);
     std::fs::create_dir_all(&options.out)
-        .with_context(|| format!("make {}", options.out.display()))?;
+        .with_context(|| format!("cannot create {}", options.out.display()))?;
     for (name, text) in [
         ("compare.txt", text.clone()),
         ("compare.csv", report::csv(&report)),
@@ -163,7 +170,7 @@ pub(super) fn compare(args: &CompareArgs) -> Result<u8> {
         ("compare.html", report::page(&report)),
     ] {
         let path = options.out.join(name);
-        std::fs::write(&path, text).with_context(|| format!("write {}", path.display()))?;
+        std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
     }
     stdout::print(&text);
     stdout::note(&format!("report: {}", options.out.join("compare.html").display()));
@@ -178,7 +185,7 @@ fn expected(options: &Options) -> String {
     let storms = options.faults.len() + options.concurrency.len();
     let runs = (options.variants.len() * storms) as u64 * u64::from(options.repetitions);
     let time = expected_duration(runs, runs * options.time_ms);
-    format!("{runs} runs, about {time}; `--time` and `--repetitions` change that")
+    format!("{runs} runs, which will take about {time}; adjust with `--time` and `--repetitions`")
 }
 
 /// Each setting with each program, which its name then says.
@@ -222,8 +229,8 @@ fn variants(args: &CompareArgs) -> Result<Vec<Variant>> {
     if !args.settings.is_empty() && args.settings != ["quorum"] {
         if args.n.is_some() || args.r.is_some() || args.w.is_some() {
             return Err(usage(
-                "`--n`, `--r` and `--w` make settings of a quorum store, but others are given",
-                "write them into the setting: `\"quorum --r 1 --w 3\"`",
+                "`--n`, `--r` and `--w` cannot be combined with explicit configurations",
+                "put these options inside a configuration, such as `\"quorum --r 1 --w 3\"`",
             ));
         }
         let variant = |text: &String| Variant {
@@ -238,7 +245,7 @@ fn variants(args: &CompareArgs) -> Result<Vec<Variant>> {
     let mut variants = Vec::new();
     for (r, w) in (r_from..=r_to).flat_map(|r| (w_from..=w_to).map(move |w| (r, w))) {
         if r > n || w > n {
-            stdout::note(&format!("left out R={r} W={w}: a key has only {n} replicas"));
+            stdout::note(&format!("skipped R={r} W={w}: each key has only {n} replicas"));
             continue;
         }
         for versions in &args.versions {
@@ -248,7 +255,10 @@ fn variants(args: &CompareArgs) -> Result<Vec<Variant>> {
         }
     }
     if variants.is_empty() {
-        return Err(usage("there is nothing to compare", "choose R and W from 1 to N"));
+        return Err(usage(
+            "there are no valid configurations to compare",
+            "choose `--r` and `--w` between 1 and the number of replicas (`--n`)",
+        ));
     }
     Ok(variants)
 }

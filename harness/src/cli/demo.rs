@@ -28,19 +28,20 @@ const GATE: &str = "gate.toml";
 /// What `squall demo` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct DemoArgs {
-    /// The demo to play, or a folder with one; if omitted, all are listed
-    #[arg(value_name = "NAME|FOLDER")]
+    /// Name of a built-in demo, or a directory that contains a demo; if omitted, the demos are
+    /// listed
+    #[arg(value_name = "NAME|DIR")]
     name: Option<PathBuf>,
 
-    /// Seed for all random choices; if omitted, one is drawn and printed first
+    /// Seed for all random choices [default: a random seed, printed first]
     #[arg(long, value_name = "NUM")]
     seed: Option<u64>,
 
-    /// Judges the recorded history of the find, without starting anything
+    /// Check the history that was recorded when the bug was found, instead of starting a cluster
     #[arg(long)]
     recorded: bool,
 
-    /// Folder for the files and the runs [default: results/demo-NAME]
+    /// Directory for the demo's files and runs [default: results/demo-NAME]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -53,29 +54,34 @@ pub(super) fn demo(args: &DemoArgs) -> Result<u8> {
     };
     let stem = named.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let out = args.out.clone().unwrap_or_else(|| format!("results/demo-{stem}").into());
-    let out = std::path::absolute(out).context("find the current folder")?;
+    let out = std::path::absolute(out).context("cannot determine the current directory")?;
     let folder = match built_in::files(named) {
         Some(files) => {
             write(files, &out)?;
             out.clone()
         }
-        None if named.is_dir() => std::path::absolute(named).context("find the folder")?,
+        None if named.is_dir() => {
+            std::path::absolute(named).context("cannot resolve the demo directory")?
+        }
         None => return Err(unknown(named)),
     };
     // The checks name files beside them.
-    std::env::set_current_dir(&folder).with_context(|| format!("enter {}", folder.display()))?;
+    std::env::set_current_dir(&folder)
+        .with_context(|| format!("cannot change to the directory {}", folder.display()))?;
     let text = Gate::text(Path::new(GATE)).map_err(|error| {
         usage(
             format!("{}: `{GATE}`: {error}", folder.display()),
-            "a demo is a folder with such a file; docs/demos.md describes it",
+            "a demo directory must contain a `gate.toml` file; see docs/demos.md",
         )
     })?;
     let mut gate = Gate::from_toml(&text)
         .map_err(|error| usage(format!("{GATE}: {error}"), "see docs/demos.md"))?;
     let Some(demo) = gate.demo.clone() else {
         return Err(usage(
-            format!("{GATE}: `[demo]` is missing, which says what the checks show"),
-            format!("add it as docs/demos.md says, or type `squall gate {GATE}`"),
+            format!("{GATE}: the `[demo]` table, which describes the demo, is missing"),
+            format!(
+                "add the table (see docs/demos.md), or run the checks with `squall gate {GATE}`"
+            ),
         ));
     };
     stdout::print(&format!("{}\n", shown(&demo.about)));
@@ -91,7 +97,7 @@ pub(super) fn demo(args: &DemoArgs) -> Result<u8> {
             false
         }
         Err(error) => {
-            stdout::note(&format!("left out: {}: {error:#}", shown(&check.name)));
+            stdout::note(&format!("skipped the check {}: {error:#}", shown(&check.name)));
             false
         }
     });
@@ -116,13 +122,13 @@ fn list() -> String {
             demo.about, demo.takes, demo.source
         )
     });
-    format!("{}\nplay one: `squall demo {}`\n", lines.collect::<String>(), DEMOS[0].0)
+    format!("{}\nto run a demo: `squall demo {}`\n", lines.collect::<String>(), DEMOS[0].0)
 }
 
 fn unknown(named: &Path) -> anyhow::Error {
-    let message = format!("`{}` is neither a demo nor a folder with one", named.display());
+    let message = format!("`{}` is neither a built-in demo nor a directory", named.display());
     let names = DEMOS.iter().map(|(name, _)| *name);
-    usage(typo::suggested(&message, names), "`squall demo` lists them all")
+    usage(typo::suggested(&message, names), "run `squall demo` to list the demos")
 }
 
 fn write(files: &[built_in::File], out: &Path) -> Result<()> {
@@ -132,7 +138,7 @@ fn write(files: &[built_in::File], out: &Path) -> Result<()> {
     written.map_err(|error| {
         usage(
             format!("cannot write to {}: {error}", out.display()),
-            "choose another folder by `--out DIR`",
+            "choose another directory with `--out DIR`",
         )
     })
 }
@@ -149,7 +155,7 @@ fn judge_recorded(demo: &Demo, why: Option<anyhow::Error>) -> Result<u8> {
         stdout::note(&format!("{why:#}{hint}"));
     }
     stdout::note(
-        "nothing is started: this judges a history that was recorded when the bug was found",
+        "not starting a cluster: checking the history that was recorded when the bug was found",
     );
     let code = check::judge_and_print(
         &Input::File(history.clone()),
@@ -176,7 +182,7 @@ fn told(demo: &Demo) -> String {
 
 fn play_it(gate: &Gate, demo: &Demo, seed: Option<u64>, out: &Path) -> Result<u8> {
     let seed = seed.map_or_else(draw_seed, Ok)?;
-    stdout::note(&format!("seed {seed}; it takes about {}", shown(&demo.takes)));
+    stdout::note(&format!("seed {seed}; this demo takes about {}", shown(&demo.takes)));
     let (checks, interrupted) = play(gate, seed, out)?;
     for (place, check) in checks.iter().enumerate() {
         stdout::print(&format!("\n{}\n", told_check(check, &out.join((place + 1).to_string()))));

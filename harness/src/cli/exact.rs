@@ -34,7 +34,8 @@ pub(super) fn parse_moment_ms(text: &str) -> Result<u64, String> {
     };
     let ms = number.trim().parse::<f64>().ok().map(|number| (number * factor).round());
     let ms = ms.filter(|ms| (1.0..=86_400_000.0).contains(ms));
-    ms.map(|ms| ms as u64).ok_or_else(|| "write seconds since the load began, such as 12.4s".into())
+    ms.map(|ms| ms as u64)
+        .ok_or_else(|| "expected a time since the start of the workload, such as 12.4s".into())
 }
 
 /// Most nodes that one emulated processor can run.
@@ -63,8 +64,10 @@ fn record(wish: Wish<'_>, seed: u64) -> Result<Option<RunFolder>> {
     let nodes = plan.system.nodes() + plan.spares;
     if nodes > NODES_MAX {
         return Err(usage(
-            format!("{nodes} nodes are too many for the one processor of an emulated machine"),
-            format!("use at most {NODES_MAX} nodes, or leave out `--exact`"),
+            format!(
+                "{nodes} nodes are too many for `--exact`, whose emulated machine has a single CPU"
+            ),
+            format!("use at most {NODES_MAX} nodes, or remove `--exact`"),
         ));
     }
     if plan.workload.options().rate == squall_workloads::Options::default().rate {
@@ -88,7 +91,7 @@ fn record(wish: Wish<'_>, seed: u64) -> Result<Option<RunFolder>> {
     let Some(folder) = whole(folder, recorded)? else { return Ok(None) };
     if let Some(program) = program.or_else(|| Program::usual(&plan.system).ok()) {
         stored::write(&folder.program(), PROGRAM_FORMAT, &program)
-            .with_context(|| format!("write {}", folder.program().display()))?;
+            .with_context(|| format!("cannot write {}", folder.program().display()))?;
     }
     Ok(Some(folder))
 }
@@ -99,7 +102,7 @@ fn whole(folder: RunFolder, recorded: Result<()>) -> Result<Option<RunFolder>> {
         folder.discard();
         if error.is::<Interrupted>() {
             stdout::note(
-                "interrupted: a recording that is not whole cannot be played, so nothing is kept",
+                "interrupted: the incomplete recording cannot be replayed and was discarded",
             );
             return Ok(None);
         }
@@ -108,7 +111,7 @@ fn whole(folder: RunFolder, recorded: Result<()>) -> Result<Option<RunFolder>> {
     if !folder.history().is_file() {
         let said = exact::said(&folder);
         folder.discard();
-        anyhow::bail!("the run inside the emulated machine recorded nothing: {}", said.trim());
+        anyhow::bail!("the run inside the emulated machine produced no history: {}", said.trim());
     }
     Ok(Some(folder))
 }
@@ -130,34 +133,37 @@ pub(super) fn play(
         };
         if !played.other.is_empty() {
             anyhow::bail!(
-                "{} of {} files are not as they were recorded: {}",
+                "the replay diverged: {} of {} files differ from the recording: {}",
                 played.other.len(),
                 played.files,
                 played.other.join(", ")
             );
         }
         if runs > 1 {
-            stdout::note(&format!("play {number} of {runs}: the same bytes"));
+            stdout::note(&format!("replay {number} of {runs}: identical to the recording"));
         }
     }
     let files = recording.files.len();
     let code = super::run::judge(folder)?;
-    let times = if runs > 1 { format!("{runs} times ") } else { String::new() };
-    stdout::print(&format!("{times}the same bytes again, in all {files} files\n"));
+    let times = if runs > 1 { format!(" {runs} times") } else { String::new() };
+    stdout::print(&format!(
+        "replayed{times}: all {files} files are byte-identical to the recording\n"
+    ));
     Ok(code)
 }
 
 /// A time of the report on the clock of the emulated machine.
 fn on_its_clock(folder: &RunFolder, at_ms: u64) -> Result<u64> {
     let path = folder.history();
-    let file = File::open(&path).with_context(|| format!("read {}", path.display()))?;
+    let file = File::open(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let mut line = String::new();
     BufReader::new(file)
         .read_line(&mut line)
-        .with_context(|| format!("read {}", path.display()))?;
-    let header: Value = codec::from_json(&line).context("read the first line of the history")?;
+        .with_context(|| format!("cannot read {}", path.display()))?;
+    let header: Value =
+        codec::from_json(&line).context("cannot parse the first line of the history")?;
     let origin_ns = header["clock"]["origin_ns"].as_u64();
-    Ok(at_ms + origin_ns.context("the history does not say when it began")? / 1_000_000)
+    Ok(at_ms + origin_ns.context("the history's header has no start time")? / 1_000_000)
 }
 
 /// Records other futures of a recorded run from a moment on, and judges each. The exit code is that of
@@ -180,10 +186,10 @@ pub(super) fn branches(
         let Some(folder) = whole(folder, recorded)? else { return Ok(exit::INTERRUPTED) };
         if let Some(program) = Program::in_folder(run) {
             stored::write(&folder.program(), PROGRAM_FORMAT, &program)
-                .with_context(|| format!("write {}", folder.program().display()))?;
+                .with_context(|| format!("cannot write {}", folder.program().display()))?;
         }
         judging::judge(&folder)?;
-        let left = Left::in_folder(&folder).context("read the verdict")?;
+        let left = Left::in_folder(&folder).context("cannot read the verdict")?;
         let rules: Vec<&str> = left.violations().map(|finding| &*finding.rule).collect();
         broken += u32::from(!rules.is_empty());
         worst = Verdict::merge([worst, left.verdict]);
@@ -194,7 +200,7 @@ pub(super) fn branches(
             folder.typed().display()
         ));
     }
-    stdout::print(&format!("{broken} of {count} futures of this moment broke a rule\n"));
+    stdout::print(&format!("{broken} of {count} branches had a violation\n"));
     Ok(exit::of_verdict(worst, false))
 }
 
@@ -220,8 +226,8 @@ const LINES: usize = 5;
 pub(super) fn show(run: &RunFolder, out: &Path, at_ms: u64) -> Result<u8> {
     let Some(recording) = Recording::of(run)? else {
         return Err(usage(
-            "this run was not recorded, so its past cannot be looked at",
-            "record it with `squall replay RUN --exact`",
+            "`--at` requires a run that was recorded with `--exact`",
+            "record the run with `squall replay RUN --exact`",
         ));
     };
     let files = match exact::look(&recording, run, out, on_its_clock(run, at_ms)?) {
@@ -234,8 +240,9 @@ pub(super) fn show(run: &RunFolder, out: &Path, at_ms: u64) -> Result<u8> {
         let Ok(name) = name.strip_prefix("run/nodes") else { continue };
         let path = to.join(name);
         let parent = path.parent().unwrap_or(&to);
-        fs::create_dir_all(parent).with_context(|| format!("make {}", parent.display()))?;
-        fs::write(&path, &bytes).with_context(|| format!("write {}", path.display()))?;
+        fs::create_dir_all(parent)
+            .with_context(|| format!("cannot create {}", parent.display()))?;
+        fs::write(&path, &bytes).with_context(|| format!("cannot write {}", path.display()))?;
         text.push_str(&format!("{:>12}  {}\n", bytes.len(), name.display()));
         if name.ends_with("log.txt") {
             let log = String::from_utf8_lossy(&bytes);
@@ -245,7 +252,7 @@ pub(super) fn show(run: &RunFolder, out: &Path, at_ms: u64) -> Result<u8> {
             }
         }
     }
-    stdout::print(&format!("{text}all of them: {}\n", run.as_typed(&to).display()));
+    stdout::print(&format!("{text}these files were saved in {}\n", run.as_typed(&to).display()));
     Ok(exit::VALID)
 }
 
@@ -269,19 +276,20 @@ pub(super) fn until_fail(wish: Wish<'_>, wanted: Option<&str>, most: u32) -> Res
         let is_hit = wanted.map_or(!rules.is_empty(), |wanted| rules.iter().any(|it| it == wanted));
         let seen = if rules.is_empty() { "no violation".into() } else { rules.join(", ") };
         let took_s = began.elapsed().as_secs();
-        stdout::note(&format!("try {} of {most}: {seen}, after {took_s} s", number + 1));
+        stdout::note(&format!("attempt {} of {most}: {seen}, after {took_s} s", number + 1));
         if is_hit {
             let run = folder.typed();
             let code = super::run::judge(folder)?;
             stdout::print(&format!(
-                "the violation came in try {}, after {took_s} s; the same for ever: `squall replay {} --exact`\n",
+                "reproduced the violation in attempt {}, after {took_s} s; replay it \
+                 deterministically with `squall replay {} --exact`\n",
                 number + 1,
                 run.display()
             ));
             return Ok(code);
         }
     }
-    stdout::print(&format!("the violation did not come in {most} tries\n"));
+    stdout::print(&format!("the violation was not reproduced in {most} attempts\n"));
     Ok(exit::UNKNOWN)
 }
 
@@ -300,16 +308,16 @@ fn stutter(plan: &Plan, number: u32) -> Result<Injection> {
         "for_ms": timing.storm_ms,
         "fault": { "stutter": { "target": target, "stop_ms": stop_ms, "run_ms": run_ms } },
     });
-    codec::from_value(&injection).context("add short stops to the plan")
+    codec::from_value(&injection).context("cannot add short pauses to the plan")
 }
 
 /// What `squall doctor` says of it.
 pub(super) fn ready() -> String {
     match exact::ready() {
-        Ok(with) => format!("\nexact replay (`--exact`): yes, with {with}\n"),
+        Ok(with) => format!("\nexact replay (`--exact`): available, with {with}\n"),
         Err(error) => {
             let hint = error.downcast_ref::<UsageError>().map(UsageError::hint).unwrap_or_default();
-            format!("\nexact replay (`--exact`): no: {error:#}\n    {hint}\n")
+            format!("\nexact replay (`--exact`): not available: {error:#}\n    {hint}\n")
         }
     }
 }

@@ -34,7 +34,9 @@ const WAIT_MS: u64 = 45_000;
 /// Examines a cluster file and prints what was found. `wait_ms` is `--wait`.
 pub(super) fn examine(file: &Path, wait_ms: Option<u64>, json: bool) -> Result<u8> {
     let words = ["run", "--faults=none", "--time=2s", "--seed=1", "--examine"];
-    let file = file.to_str().ok_or_else(|| exit::usage("the path is not UTF-8", ""))?;
+    let file = file
+        .to_str()
+        .ok_or_else(|| exit::usage("the path of the cluster file is not valid UTF-8", ""))?;
     // A name without a folder or an ending is a system.
     let file =
         if crate::options::plan::is_cluster_file(file) { file.into() } else { format!("./{file}") };
@@ -50,8 +52,10 @@ pub(super) fn examine(file: &Path, wait_ms: Option<u64>, json: bool) -> Result<u
         wait_ms.div_ceil(1_000)
     ));
     let Some(folder) = run::examined(&run, &plan)? else { return Ok(exit::HARNESS_ERROR) };
-    let text = fs::read_to_string(folder.examination()).context("read what was found")?;
-    let found: Vec<Found> = codec::from_json(&text).context("read what was found")?;
+    let text = fs::read_to_string(folder.examination())
+        .context("cannot read the results of the client self-test")?;
+    let found: Vec<Found> =
+        codec::from_json(&text).context("cannot read the results of the client self-test")?;
     if json {
         stdout::print(&format!("{text}\n"));
     } else {
@@ -62,17 +66,19 @@ pub(super) fn examine(file: &Path, wait_ms: Option<u64>, json: bool) -> Result<u
         return Ok(exit::INVALID);
     }
     if found.iter().any(Found::is_open) {
-        stdout::note("nothing wrong was found, but not everything could be examined");
+        stdout::note("the client self-test found no problems, but could not complete every check");
         return Ok(exit::UNKNOWN);
     }
-    remember(run.out(), &plan).context("remember that it passed")?;
+    remember(run.out(), &plan).context("cannot record that the client self-test passed")?;
     if !json {
         let unobserved = found.iter().filter(|found| found.is_unobserved());
         let unobserved: Vec<&str> = unobserved.map(|found| &*found.tried).collect();
         stdout::print(&match &unobserved[..] {
-            [] => "nothing wrong was found: `squall run` can be trusted with this file\n".into(),
+            [] => {
+                "the client self-test passed: this cluster file is ready for `squall run`\n".into()
+            }
             steps => broken(&format!(
-                "nothing wrong was found, but this was not observed: {}",
+                "the client self-test found no problems, but could not observe these cases: {}",
                 steps.join("; ")
             )),
         });
@@ -86,7 +92,7 @@ pub(super) fn say_unexamined(out: &Path, plan: &Plan) {
     let passed = fs::read_to_string(out.join(PASSED)).unwrap_or_default();
     if !passed.lines().any(|line| line == mark(plan)) {
         stdout::note(&format!(
-            "the clients of {} are not examined yet; `squall doctor FILE` does it",
+            "the clients of {} have not passed the self-test yet; run it with `squall doctor FILE`",
             settings.name
         ));
     }
@@ -112,8 +118,8 @@ fn mark(plan: &Plan) -> String {
 /// The file to examine: the named one.
 pub(super) fn named(file: &Path) -> Result<&Path> {
     if !file.exists() {
-        let message = format!("{}: this file is missing", file.display());
-        return Err(exit::usage(message, "`squall init` writes one"));
+        let message = format!("{}: no such file", file.display());
+        return Err(exit::usage(message, "create a cluster file with `squall init`"));
     }
     Ok(file)
 }

@@ -19,23 +19,24 @@ use crate::report::stdout;
 /// What `squall export` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct ExportArgs {
-    /// Run folder or history file to convert; `latest` is the last run
+    /// Run directory or history file to convert; `latest` is the most recent run
     #[arg(value_name = "RUN|FILE")]
     input: PathBuf,
 
-    /// Folder that holds `latest` and the run folders
+    /// Directory that contains the saved runs and `latest`
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
 
-    /// Format to write
+    /// Output format
     #[arg(long, value_name = "FORMAT", value_enum, default_value = "edn")]
     format: Target,
 
-    /// Value for a register that was never written, as EDN; Knossos does not check reads of nil
+    /// EDN value to export for a register that was never written. Use it for Knossos, which does
+    /// not check reads that return nil
     #[arg(long, value_name = "VALUE", value_parser = edn_value)]
     absent: Option<EdnValue>,
 
-    /// Of a run with several workloads, the one to write [default: all for sqh, the first for edn]
+    /// Workload to export, if the run had several [default: all for sqh, the first for edn]
     #[arg(long, value_name = "NAME")]
     workload: Option<String>,
 
@@ -60,7 +61,10 @@ pub(super) fn export(args: &ExportArgs) -> Result<u8> {
     let names: Vec<String> =
         history.extra_field_names().map(|it| format!("`{}`", it.escape_debug())).collect();
     if !names.is_empty() {
-        stdout::note(&format!("the export has no fields {}", names.join(", ")));
+        stdout::note(&format!(
+            "these fields of the history are not exported: {}",
+            names.join(", ")
+        ));
     }
     let history = chosen(history, args)?;
     let options = ExportOptions { absent: args.absent.clone() };
@@ -68,7 +72,8 @@ pub(super) fn export(args: &ExportArgs) -> Result<u8> {
     let written = match args.format {
         Target::Edn if mixes_transactions(&history) => {
             return Err(usage(
-                "this history has both transactions and operations on single keys; EDN cannot tell them apart",
+                "this history mixes transactions and single-key operations, which the EDN format \
+                 cannot distinguish",
                 "use `--format sqh`, which keeps both",
             ));
         }
@@ -88,12 +93,18 @@ fn chosen(history: History, args: &ExportArgs) -> Result<History> {
     let names: Vec<&str> = parts.iter().map(|part| part.workload.as_str()).collect();
     let part = match (&args.workload, args.format) {
         (Some(name), _) => parts.iter().find(|part| part.workload == *name).ok_or_else(|| {
-            let has = if names.is_empty() { "one workload".into() } else { names.join(", ") };
-            usage(format!("--workload {name}: this history has {has}"), "")
+            let has = if names.is_empty() {
+                "a single workload, so `--workload` does not apply".into()
+            } else {
+                names.join(", ")
+            };
+            usage(format!("--workload {name}: no such workload; this history has {has}"), "")
         })?,
         (None, Target::Edn) if parts.len() > 1 => {
             let (first, others) = (names[0], names[1..].join(", "));
-            stdout::note(&format!("this is the workload {first}; `--workload` chooses {others}"));
+            stdout::note(&format!(
+                "exporting only the workload {first}; use `--workload` to select another: {others}"
+            ));
             &parts[0]
         }
         (None, _) => return Ok(history),

@@ -29,54 +29,57 @@ pub(super) struct FuzzArgs {
     #[arg(value_name = "SYSTEM")]
     systems: Vec<String>,
 
-    /// Searches for this time; what has failed by then is still repeated [default: 1h, unless
-    /// `--runs` is given]
+    /// Time to spend searching; failures found by then are still rerun afterwards [default: 1h,
+    /// unless `--runs` is given]
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     budget: Option<u64>,
 
-    /// Number of runs, those of all machines together
+    /// Total number of runs, across all shards
     #[arg(long, value_name = "NUM")]
     runs: Option<u64>,
 
-    /// Number of parallel runs [default: number of processors]
+    /// Number of runs to execute in parallel [default: number of CPUs]
     #[arg(long, value_name = "NUM", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: Option<u8>,
 
     #[command(flatten)]
     program: ProgramArgs,
 
-    /// Seed for all random choices; if omitted, one is drawn and printed first
+    /// Seed for all random choices [default: a random seed, printed first]
     #[arg(long, value_name = "NUM")]
     seed: Option<u64>,
 
-    /// The part of this machine, as INDEX/COUNT from 0; `auto` takes it from the environment of
-    /// GitLab, Kubernetes or Slurm. `squall merge` then judges all parts
+    /// Run one shard of a campaign that is split across machines, given as INDEX/COUNT with INDEX
+    /// starting at 0. `auto` reads both from the environment of GitLab, Kubernetes or Slurm.
+    /// Combine the results with `squall merge`
     #[arg(long, value_name = "I/N", requires = "seed")]
     shard: Option<String>,
 
-    /// Plays all runs in the simulator. Without it, the simulator gets a fifth of the time for
-    /// systems that it can play
+    /// Run everything in the simulator. By default, the simulator gets a fifth of the time for the
+    /// systems that it supports
     #[arg(long)]
     sim: bool,
 
-    /// Has no effect: choosing storms by what they reached found bugs no sooner
+    /// No effect; accepted for compatibility
     #[arg(long, hide = true)]
     guided: bool,
 
-    /// Folder of plans that failed or showed something new: those of earlier nights are played
-    /// again, and new ones are added
+    /// Directory of plans that failed or reached new behaviour. Plans from earlier campaigns are
+    /// rerun, and new ones are added
     #[arg(long, value_name = "DIR")]
     corpus: Option<PathBuf>,
 
-    /// Maximum size of the folder of results: 500MB, 2GiB. Examples of failures are removed first
+    /// Maximum size of the results directory, such as 500MB or 2GiB. Example runs of failures are
+    /// deleted first to stay within the limit
     #[arg(long, value_name = "SIZE", default_value = "2GiB", value_parser = parse_size)]
     keep: u64,
 
-    /// Folder of the results; a night that was ended goes on there [default: results/fuzz-SEED]
+    /// Directory for the results; an interrupted campaign in this directory is resumed [default:
+    /// results/fuzz-SEED]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 
-    /// Options of `squall run` for every run: `squall fuzz raft -- --nodes 5`
+    /// `squall run` options to apply to every run: `squall fuzz raft -- --nodes 5`
     #[arg(last = true, value_name = "OPTIONS")]
     with: Vec<String>,
 }
@@ -84,15 +87,16 @@ pub(super) struct FuzzArgs {
 /// What `squall merge` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct MergeArgs {
-    /// The folders that the machines wrote
+    /// Result directories of the shards
     #[arg(value_name = "DIR", required = true)]
     folders: Vec<PathBuf>,
 
-    /// Number of machines; if one is missing, the verdict is unknown [default: as they say]
+    /// Expected number of shards; if one is missing, the verdict is unknown [default: the count
+    /// recorded in the shards]
     #[arg(long, value_name = "NUM")]
     expect: Option<u32>,
 
-    /// Folder for the summary, as text, Markdown, JSON and JUnit XML
+    /// Directory to write the summary to, as text, Markdown, HTML, JSON and JUnit XML
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -137,7 +141,11 @@ pub(super) fn fuzz(args: &FuzzArgs) -> Result<u8> {
     if let Some(nights) = options.out.parent().filter(|_| has_nights) {
         let nights = if nights.as_os_str().is_empty() { Path::new(".") } else { nights };
         let command = format!("`squall report {}`", pasted(nights));
-        stdout::print(&wrapped(&format!("since when each failure is there: {command}"), "", "  "));
+        stdout::print(&wrapped(
+            &format!("to see when each failure first appeared: {command}"),
+            "",
+            "  ",
+        ));
     }
     Ok(exit::of_verdict(played.judged.verdict, played.interrupted))
 }
@@ -164,7 +172,7 @@ pub(super) fn merge(args: &MergeArgs) -> Result<u8> {
 fn tell(judged: &Judged, out: Option<&Path>) -> Result<()> {
     let markdown = report::markdown(judged);
     if let Some(out) = out {
-        std::fs::create_dir_all(out).with_context(|| format!("make {}", out.display()))?;
+        std::fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
         let json = codec::pretty(judged);
         let files = [
             ("summary.txt", anstream::adapter::strip_str(&report::text(judged)).to_string()),
@@ -175,14 +183,15 @@ fn tell(judged: &Judged, out: Option<&Path>) -> Result<()> {
         ];
         for (name, text) in files {
             let path = out.join(name);
-            std::fs::write(&path, text).with_context(|| format!("write {}", path.display()))?;
+            std::fs::write(&path, text)
+                .with_context(|| format!("cannot write {}", path.display()))?;
         }
     }
     if let Some(summary) = std::env::var_os("GITHUB_STEP_SUMMARY") {
         let file = std::fs::OpenOptions::new().create(true).append(true).open(&summary);
         let written = file.and_then(|mut file| file.write_all(markdown.as_bytes()));
         if let Err(error) = written {
-            stdout::note(&format!("the step summary cannot be written: {error}"));
+            stdout::note(&format!("cannot write the GitHub Actions step summary: {error}"));
         }
     }
     if env("GITHUB_ACTIONS").is_some() {
@@ -190,13 +199,17 @@ fn tell(judged: &Judged, out: Option<&Path>) -> Result<()> {
     }
     stdout::print(&report::text(judged));
     if let Some(out) = out {
-        stdout::print(&format!("page: {}\n", shown(&out.join("fuzz.html").display().to_string())));
+        stdout::print(&format!(
+            "report: {}\n",
+            shown(&out.join("fuzz.html").display().to_string())
+        ));
     }
     Ok(())
 }
 
 fn parse_size(text: &str) -> Result<u64, String> {
-    let refusal = || Err(format!("`{text}` is not a size; write a number and a unit: 500MB, 2GiB"));
+    let refusal =
+        || Err(format!("`{text}` is not a size; use a number and a unit, such as 500MB or 2GiB"));
     parse_bytes(text).unwrap_or_else(refusal)
 }
 
@@ -251,7 +264,7 @@ fn share(text: &str, env: impl Fn(&str) -> Option<String>) -> Result<Share> {
     if text != "auto" {
         let share = text.split_once('/').and_then(|(index, of)| parse(index, of, 0));
         return share.ok_or_else(|| {
-            usage(format!("--shard {text}: write INDEX/COUNT from 0, like 0/4 to 3/4"), "")
+            usage(format!("--shard {text}: expected INDEX/COUNT with INDEX starting at 0, such as 0/4 to 3/4"), "")
         });
     }
     for (index_name, count_name, first) in SCHEDULERS {
@@ -263,7 +276,10 @@ fn share(text: &str, env: impl Fn(&str) -> Option<String>) -> Result<Share> {
         let share = count.as_deref().and_then(|count| parse(&index, count, first));
         return share.ok_or_else(|| {
             usage(
-                format!("--shard auto: {index_name} is {index}, but {count_name} does not fit it"),
+                format!(
+                    "--shard auto: {index_name} is {index}, but {count_name} is missing, invalid \
+                     or too small"
+                ),
                 format!("set {count_name} to the number of machines"),
             )
         });
@@ -271,7 +287,7 @@ fn share(text: &str, env: impl Fn(&str) -> Option<String>) -> Result<Share> {
     let names: Vec<&str> = SCHEDULERS.iter().map(|(index, ..)| *index).collect();
     Err(usage(
         format!("--shard auto: none of {} is set", names.join(", ")),
-        "say it yourself: `--shard 0/4`",
+        "specify the shard explicitly, such as `--shard 0/4`",
     ))
 }
 
@@ -294,8 +310,10 @@ fn slurm_share(env: impl Fn(&str) -> Option<String>) -> Result<Share> {
     };
     part().ok_or_else(|| {
         usage(
-            "--shard auto: the tasks of this Slurm array are a list with gaps",
-            "write it as a range, like `--array=0-3`, or say the part yourself: `--shard 0/4`",
+            "--shard auto: cannot derive the shard, because the task IDs of this Slurm array are \
+             not a regular range",
+            "use a range such as `--array=0-3`, or specify the shard explicitly, such as `--shard \
+             0/4`",
         )
     })
 }
@@ -356,7 +374,10 @@ mod tests {
             (2, [4, 1, 7, 2]),
             (0, [0, 0, 0, 0]),
         ] {
-            assert!(of(task, array).unwrap_err().contains("gaps"), "task {task} of {array:?}");
+            assert!(
+                of(task, array).unwrap_err().contains("not a regular range"),
+                "task {task} of {array:?}"
+            );
         }
     }
 }

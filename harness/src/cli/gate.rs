@@ -19,22 +19,23 @@ use crate::seed::draw_seed;
 /// What `squall gate` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct GateArgs {
-    /// File of checks (TOML); docs/release.md describes it
+    /// TOML file that defines the checks; see docs/release.md
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
     #[command(flatten)]
     program: ProgramArgs,
 
-    /// Seed for all random choices; if omitted, one is drawn and printed first
+    /// Seed for all random choices [default: a random seed, printed first]
     #[arg(long, value_name = "NUM")]
     seed: Option<u64>,
 
-    /// Reads the file and prints the runs that it asks for, without running anything
+    /// Validate the file and print the runs that it defines, without running them
     #[arg(long)]
     dry_run: bool,
 
-    /// Folder for the summary, and for the runs that broke a promise [default: results/gate-SEED]
+    /// Directory for the summary and for the runs that violated a guarantee [default:
+    /// results/gate-SEED]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -105,7 +106,7 @@ fn write_all(checks: &[Checked], out: &Path, how: &str) -> Result<()> {
     // A list, as it always was: each check says by itself which format it has.
     let checks_told: Vec<_> = checks.iter().map(|check| stored::fields(CHECK, check)).collect();
     let json = codec::pretty(&checks_told) + "\n";
-    std::fs::create_dir_all(out).with_context(|| format!("make {}", out.display()))?;
+    std::fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
     for (name, text) in [
         ("gate.txt", report::text(checks)),
         ("gate.md", report::markdown(checks)),
@@ -114,7 +115,7 @@ fn write_all(checks: &[Checked], out: &Path, how: &str) -> Result<()> {
         ("junit.xml", report::junit(checks)?),
     ] {
         let path = out.join(name);
-        std::fs::write(&path, text).with_context(|| format!("write {}", path.display()))?;
+        std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(())
 }

@@ -25,14 +25,16 @@ fn way_in(pid: u32) -> String {
 fn lines(held: &Held, way_in: impl Fn(u32) -> Option<String>) -> Vec<String> {
     let mut lines = vec![
         held.why.clone(),
-        "all nodes are frozen, and active faults stay active; to inspect a node, type as the user who started this run:".into(),
+        "all nodes are frozen, and active faults stay active; to open a shell on a node, run its \
+         command below as the user who started this run:"
+            .into(),
     ];
     lines.extend(held.nodes.iter().map(|node| match way_in(node.init_pid) {
         Some(command) => format!("  {}: {command}", node.node),
         None => format!("  {}: not running", node.node),
     }));
     lines.push(format!(
-        "frozen for {} s; press ctrl-C to go on to the verdict",
+        "the nodes stay frozen for {} s; press Ctrl-C to continue to the verdict",
         held.hold_ms.div_ceil(1_000)
     ));
     lines
@@ -56,10 +58,10 @@ mod tests {
                 .join("\n");
         insta::assert_snapshot!(text, @"
         key `k3` is not linearizable, seen online 12 ms after the operation that made it certain
-        all nodes are frozen, and active faults stay active; to inspect a node, type as the user who started this run:
+        all nodes are frozen, and active faults stay active; to open a shell on a node, run its command below as the user who started this run:
           n1: nsenter -t 4711 -m sh
           n2: not running
-        frozen for 600 s; press ctrl-C to go on to the verdict
+        the nodes stay frozen for 600 s; press Ctrl-C to continue to the verdict
         ");
     }
 }

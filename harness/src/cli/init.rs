@@ -18,12 +18,12 @@ use crate::report::stdout;
 /// What `squall init` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct InitArgs {
-    /// The kind of store, or a container image: `mystore:dev`, or a file of `docker save`. If omitted: a
-    /// store that is broken on purpose, so that the first run finds something
+    /// Template to use, or a container image: a name such as `mystore:dev`, or a file written by
+    /// `docker save` [default: an example store with a deliberate bug for the first run to find]
     #[arg(value_name = "KIND", value_parser = KindParser)]
     kind: Option<Kind>,
 
-    /// Folder to write to
+    /// Directory to write the files to
     #[arg(long, value_name = "DIR", default_value = ".")]
     out: PathBuf,
 }
@@ -71,11 +71,11 @@ enum Template {
     Etcd,
     /// Redis with replicas
     Redis,
-    /// Redis with Sentinel, which fails over
+    /// Redis with Sentinel for failover
     Sentinel,
     /// PostgreSQL with replicas
     Postgres,
-    /// PostgreSQL with a standby that takes over
+    /// PostgreSQL with failover to a standby
     Standby,
     /// MariaDB with Galera
     Galera,
@@ -83,23 +83,23 @@ enum Template {
     Zookeeper,
     /// NATS with JetStream
     Nats,
-    /// NATS with JetStream, whose nodes all lose power
+    /// NATS with JetStream, with power failures on all nodes
     NatsPower,
     /// MongoDB as a replica set
     Mongodb,
     /// RabbitMQ with quorum queues
     Rabbitmq,
-    /// A small store over gRPC, with deadlines, retries and idempotency keys
+    /// An example gRPC store with deadlines, retries and idempotency keys
     Grpc,
-    /// A small store with two-phase commit
+    /// An example store with two-phase commit
     TwoPhase,
-    /// A node of the Maelstrom exercises
+    /// A node written for Jepsen's Maelstrom
     Maelstrom,
-    /// Any store that answers HTTP
+    /// Any store with an HTTP API
     Http,
-    /// Any store, asked by a client in Python
+    /// Any store, with a client written in Python
     Python,
-    /// Any store, asked by a shell script
+    /// Any store, with a client written as a shell script
     Sh,
 }
 
@@ -118,7 +118,8 @@ const STORE: File = file!("store.py");
 /// The file of NATS without its disclaimer, and with the faults that it disclaims.
 static NATS_POWER: LazyLock<String> = LazyLock::new(|| {
     let lines = file!("nats.toml").1.lines().filter(|line| !line.starts_with("disclaims"));
-    let usual = "\n# A message counts as stored before it is synced, so this loses some.\n[usual]\nfaults = \"all-down\"\n";
+    let usual = "\n# NATS acknowledges a message before syncing it to disk, so this fault loses some \
+         messages.\n[usual]\nfaults = \"all-down\"\n";
     lines.flat_map(|line| [line, "\n"]).chain([usual]).collect()
 });
 
@@ -178,8 +179,8 @@ fn write_all(args: &InitArgs, template: Option<Template>, files: &[(&str, &str)]
     };
     if let Some((name, _)) = files.iter().find(differs) {
         return Err(usage(
-            format!("{} exists already, and is not overwritten", path(name).display()),
-            "choose another folder with `--out DIR`",
+            format!("{} already exists and will not be overwritten", path(name).display()),
+            "choose another directory with `--out DIR`",
         ));
     }
     fs::create_dir_all(&args.out).map_err(|error| cannot_write(&args.out, &error))?;
@@ -193,7 +194,7 @@ fn write_all(args: &InitArgs, template: Option<Template>, files: &[(&str, &str)]
         None if args.out == Path::new(".") => "squall run".to_owned(),
         _ => format!("squall run {}", names[0]),
     };
-    stdout::print(&format!("wrote {}\nnow type: {run}\n", names.join(" and ")));
+    stdout::print(&format!("wrote {}\nnext, run: {run}\n", names.join(" and ")));
     Ok(exit::VALID)
 }
 
@@ -209,7 +210,7 @@ fn write(path: &Path, text: &str) -> Result<()> {
 fn cannot_write(path: &Path, error: &std::io::Error) -> anyhow::Error {
     usage(
         format!("cannot write {}: {error}", path.display()),
-        "choose another folder with `--out DIR`",
+        "choose another directory with `--out DIR`",
     )
 }
 
@@ -234,7 +235,7 @@ mod tests {
             }
             assert_eq!(init(&args).unwrap(), exit::VALID, "what is the same may stay");
             fs::write(&path, "mine").unwrap();
-            assert!(init(&args).unwrap_err().to_string().contains("is not overwritten"));
+            assert!(init(&args).unwrap_err().to_string().contains("will not be overwritten"));
             assert_eq!(fs::read_to_string(&path).unwrap(), "mine");
         }
     }

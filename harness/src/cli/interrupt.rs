@@ -61,7 +61,7 @@ impl Interrupt {
                 }
             };
             if let Err(error) = thread::Builder::new().name("signals".into()).spawn(watch) {
-                tracing::warn!(%error, "cannot wait for signals");
+                tracing::warn!(%error, "cannot start the thread that handles signals");
             }
         });
     }

@@ -18,31 +18,32 @@ pub(super) struct KvArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum Question {
-    /// Prints the value of a key, or nothing if it has none. Concurrent values are printed one per
-    /// line, each with its version
+    /// Print the value of a key, or nothing if the key has no value
+    ///
+    /// Concurrent values are printed one per line, each with its version.
     Get {
-        /// The key
+        /// Key to read
         key: String,
         #[command(flatten)]
         whom: Whom,
     },
-    /// Stores a value under a key
+    /// Write a value to a key
     Put {
-        /// The key
+        /// Key to write
         key: String,
-        /// The value
+        /// Value to write
         value: String,
         #[command(flatten)]
         whom: Whom,
     },
-    /// Deletes the value of a key
+    /// Delete a key
     Delete {
-        /// The key
+        /// Key to delete
         key: String,
         #[command(flatten)]
         whom: Whom,
     },
-    /// Prints the node's status, as JSON
+    /// Print the node's status as JSON
     Status {
         #[command(flatten)]
         whom: Whom,
@@ -54,7 +55,7 @@ struct Whom {
     /// Address of the node
     #[arg(long, value_name = "HOST:PORT")]
     node: String,
-    /// Time limit for the answer, in milliseconds
+    /// Time to wait for the response, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
     timeout_ms: u64,
 }
@@ -71,10 +72,10 @@ pub(super) fn talk(args: &KvArgs) -> Result<u8> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .context("start a runtime")?;
+        .context("cannot start the async runtime")?;
     let reply = runtime
         .block_on(ask(address, &request, Duration::from_millis(whom.timeout_ms)))
-        .with_context(|| format!("ask the node at {address}"))?;
+        .with_context(|| format!("cannot query the node at {address}"))?;
     match reply {
         Reply::Value { value: Some(value), .. } => stdout::print_foreign(&value),
         Reply::Value { value: None, version } if version.is_null() => {
@@ -103,7 +104,7 @@ pub(super) fn talk(args: &KvArgs) -> Result<u8> {
             ));
             return Ok(exit::UNKNOWN);
         }
-        other => bail!("the node sent an unexpected answer: {other:?}"),
+        other => bail!("the node sent an unexpected response: {other:?}"),
     }
     Ok(exit::VALID)
 }
@@ -118,10 +119,10 @@ fn print_sibling(sibling: &Sibling) {
 }
 
 fn resolve(node: &str) -> Result<SocketAddr> {
-    let mut addresses = node
-        .to_socket_addrs()
-        .map_err(|error| exit::usage(format!("--node {node}: {error}"), "write it as HOST:PORT"))?;
+    let mut addresses = node.to_socket_addrs().map_err(|error| {
+        exit::usage(format!("--node {node}: {error}"), "use the form HOST:PORT")
+    })?;
     addresses.next().ok_or_else(|| {
-        exit::usage(format!("--node {node}: unknown host name"), "write it as HOST:PORT")
+        exit::usage(format!("--node {node}: unknown host name"), "use the form HOST:PORT")
     })
 }

@@ -9,19 +9,22 @@ use crate::systems::maelstrom::{PORT, SET, bridge, client};
 /// What `squall maelstrom` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct MaelstromArgs {
-    /// Port at which the processes beside the nodes listen: the `port` of the cluster file
+    /// TCP port of the adapter that Squall runs next to each node; must match `port` in the cluster
+    /// file
     #[arg(long, value_name = "PORT", default_value_t = PORT)]
     port: u16,
 
-    /// Asks nodes for Squall's operations, as the `client` of a cluster file
+    /// Act as the `client` of a cluster file: send Squall's operations to the nodes as Maelstrom
+    /// messages
     #[arg(long, conflicts_with = "program")]
     client: bool,
 
-    /// How the exercise calls its set; nodes learn it from the `client` of the cluster file
+    /// Maelstrom workload whose messages are used for set operations. Nodes take this option from
+    /// the `client` command in the cluster file
     #[arg(long, value_enum, default_value = "g-set", env = SET, hide_env = true)]
     set: client::SetKind,
 
-    /// The node's program, with its arguments
+    /// Program that implements the node, followed by its arguments
     #[arg(
         value_name = "PROGRAM",
         required_unless_present = "client",

@@ -45,7 +45,8 @@ impl Runs {
         let decided = hits + self.count(Verdict::Valid);
         let (from, to) = wilson(hits, decided);
         format!(
-            "violations in {hits} of {decided} runs that proved something: {:.0} to {:.0} % with 95 % certainty\n",
+            "violations in {hits} of {decided} conclusive runs (95 % confidence interval: {:.0} \
+             to {:.0} %)\n",
             from * 100.0,
             to * 100.0
         )
@@ -89,7 +90,9 @@ mod tests {
             runs.take(verdict, 1, out.path());
         }
         assert!(runs.summary().starts_with("11 runs, 9 with a violation: invalid\n"));
-        assert!(runs.rate().contains("9 of 10 runs that proved something: 60 to 98 %"));
+        assert!(
+            runs.rate().contains("9 of 10 conclusive runs (95 % confidence interval: 60 to 98 %)")
+        );
     }
 
     #[test]

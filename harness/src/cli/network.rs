@@ -55,7 +55,7 @@ pub(super) fn settle(plan: &mut Plan) -> Result<BTreeMap<String, String>> {
         switch: || squall_nemeses::switch::may_open().map_err(|error| no_switch(&error)),
     };
     let chosen = choose(plan, machine)
-        .map_err(|why| usage(why, "`squall doctor` prints the commands that fix this"))?;
+        .map_err(|why| usage(why, "run `squall doctor` to see the commands that fix this"))?;
     let Some(Chosen { kind, abilities, left_out }) = chosen else {
         return Ok(BTreeMap::new());
     };
@@ -106,8 +106,10 @@ where
 /// What the switch needs and does not have, and what to type.
 fn no_switch(error: &squall_nemeses::Error) -> String {
     match doctor::command_for(doctor::Feature::Tun, &doctor::Options::default()) {
-        Some(command) => format!("the network `switch` needs /dev/net/tun; type `{command}`"),
-        None => format!("the network `switch` needs /dev/net/tun: {error}"),
+        Some(command) => {
+            format!("the `switch` network back end needs /dev/net/tun; run `{command}`")
+        }
+        None => format!("the `switch` network back end needs /dev/net/tun: {error}"),
     }
 }
 
@@ -140,12 +142,14 @@ fn by_kernel(
 
 fn say(abilities: &Abilities) -> String {
     let by = match abilities.shaping {
-        Shaping::Netem => "by netem",
+        Shaping::Netem => "injected by netem",
         Shaping::Emulated => abilities.shaping.describe(),
     };
-    let by = format!("network kernel, links {by}");
+    let by = format!("network back end: kernel, with link faults {by}");
     match &abilities.no_netem {
-        Some(_) => format!("{by}, as netem is missing; `squall doctor` says how to get it"),
+        Some(_) => {
+            format!("{by}, because netem is missing; run `squall doctor` to see how to install it")
+        }
         None => by,
     }
 }
@@ -281,17 +285,17 @@ mod tests {
         let machine = Machine { abilities: || Ok(netem()), switch: || Ok(()) };
         let chosen =
             choose(&plan, machine).expect("it was asked for").expect("it has faults of links");
-        let why = "the network `kernel` cannot do this here (gates and duplicates: netem does not support it); use `--network switch`";
+        let why = "`--network kernel` cannot inject this fault on this machine (flapping, stalled or duplicating links: not supported by netem); use `--network switch`";
         let left_out = BTreeMap::from([("flapping".to_owned(), why.to_owned())]);
         assert_eq!(chosen, Chosen::kernel(Some(netem()), left_out));
     }
 
     #[test]
     fn the_note_names_what_makes_links_bad_and_why_it_is_not_netem() {
-        assert_eq!(say(&netem()), "network kernel, links by netem");
+        assert_eq!(say(&netem()), "network back end: kernel, with link faults injected by netem");
         assert_eq!(
             say(&emulated()),
-            "network kernel, links emulated: htb+statistic+nfqueue, as netem is missing; `squall doctor` says how to get it"
+            "network back end: kernel, with link faults emulated: htb+statistic+nfqueue, because netem is missing; run `squall doctor` to see how to install it"
         );
     }
 }

@@ -14,15 +14,15 @@ use crate::results::Input;
 /// What `squall pack` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct PackArgs {
-    /// Run folder; `latest` is the last run
+    /// Run directory; `latest` is the most recent run
     #[arg(value_name = "RUN")]
     run: PathBuf,
 
-    /// The file to write [default: the name of the run, with `.tar.gz`]
+    /// Archive to write [default: the name of the run, followed by `.tar.gz`]
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
 
-    /// Folder with the run folders
+    /// Directory that contains the saved runs and `latest`
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
 }
@@ -31,12 +31,15 @@ pub(super) struct PackArgs {
 pub(super) fn pack(args: &PackArgs) -> Result<u8> {
     let input = history_file::open(&args.run, &args.out)?;
     let Input::Folder(folder) = &input else {
-        let message = format!("{} is not a run folder", args.run.display());
-        return Err(usage(message, "a history is one file already: `squall replay` takes it"));
+        let message = format!("{} is not a run directory", args.run.display());
+        return Err(usage(
+            message,
+            "a history file needs no packing: pass it directly to `squall replay`",
+        ));
     };
     for (path, what) in [(folder.plan(), "plan.json"), (folder.verdict(), "verdict.json")] {
         if !path.is_file() {
-            stdout::note(&format!("this run has no {what}; what is there is packed"));
+            stdout::note(&format!("this run has no {what}; packing the remaining files"));
         }
     }
     let run = folder.typed();
@@ -44,6 +47,6 @@ pub(super) fn pack(args: &PackArgs) -> Result<u8> {
     let to = args.to.clone().unwrap_or_else(|| format!("{name}.tar.gz").into());
     let bytes = exact::with_machine(folder, &args.out, || pack::pack(folder, &to))?;
     stdout::print(&format!("{}: {} kB\n", to.display(), bytes.div_ceil(1_000)));
-    stdout::note(&format!("on the other machine: `squall replay {}`", to.display()));
+    stdout::note(&format!("on the other machine, run `squall replay {}`", to.display()));
     Ok(exit::VALID)
 }

@@ -19,11 +19,12 @@ use crate::results::results_error;
 /// What `squall report` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct ReportArgs {
-    /// Run folder, or a folder of nights; `latest` is the last run
+    /// Run directory, or a directory that contains fuzzing campaigns; `latest` is the most recent
+    /// run
     #[arg(value_name = "RUN", default_value = "latest")]
     run: PathBuf,
 
-    /// Folder that holds `latest` and the run folders
+    /// Directory that contains the saved runs and `latest`
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
 }
@@ -37,8 +38,8 @@ pub(super) fn report(args: &ReportArgs) -> Result<u8> {
     let input = history_file::open(&args.run, &args.out)?;
     let Some(folder) = input.folder() else {
         return Err(usage(
-            format!("`{}` is not a run folder", args.run.display()),
-            "use `squall check FILE --report OUT.html`",
+            format!("`{}` is not a run directory", args.run.display()),
+            "for a history file, use `squall check FILE --report OUT.html`",
         ));
     };
     of_report(folder, |report, material| {
@@ -58,7 +59,9 @@ fn of_nights(root: &Path) -> Result<bool> {
     let written = std::fs::write(&path, html).map_err(anyhow::Error::from);
     match written.and_then(|()| shelf.keep(&history)) {
         Ok(()) => stdout::print(&link(&path).replace("#why", "")),
-        Err(error) => stdout::note(&format!("cannot store the page of the nights: {error:#}")),
+        Err(error) => stdout::note(&format!(
+            "cannot save the HTML report of the fuzzing campaigns: {error:#}"
+        )),
     }
     Ok(true)
 }
@@ -83,7 +86,7 @@ pub(super) fn store(
     if let Some(folder) = folder {
         match folder.write_page(&page) {
             Ok(()) => written = Some(folder.as_typed(&folder.report_page())),
-            Err(error) => stdout::note(&format!("cannot store the report page: {error}")),
+            Err(error) => stdout::note(&format!("cannot save the HTML report: {error}")),
         }
     }
     if let Some(path) = wanted {
@@ -96,10 +99,7 @@ pub(super) fn store(
 fn write(path: &Path, page: &Page) -> Result<()> {
     let is_json = path.extension().is_some_and(|extension| extension == "json");
     std::fs::write(path, if is_json { &page.json } else { &page.html }).map_err(|error| {
-        usage(
-            format!("cannot write `{}`: {error}", path.display()),
-            "choose a file that you can write",
-        )
+        usage(format!("cannot write `{}`: {error}", path.display()), "choose a writable path")
     })
 }
 

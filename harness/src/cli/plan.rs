@@ -18,11 +18,11 @@ pub(super) struct PrintArgs {
     #[command(flatten)]
     program: ProgramArgs,
 
-    /// Prints TOML, which is easier to edit than JSON
+    /// Print the plan as TOML, which is easier to edit than JSON
     #[arg(long)]
     toml: bool,
 
-    /// Prints the JSON schema of plan files instead, for editors
+    /// Print the JSON schema of plan files instead, for use in editors
     #[arg(long, conflicts_with_all = PLAN_ARGUMENTS)]
     schema: bool,
 }

@@ -70,7 +70,7 @@ struct HistoryName {
 
 impl HistoryName {
     fn of(path: &Path, history: &History) -> Result<HistoryName> {
-        let unreadable = || format!("read `{}` once more", path.display());
+        let unreadable = || format!("cannot reread `{}`", path.display());
         let mut file = File::open(path).with_context(unreadable)?;
         let (mut bytes, mut hash) = (0_u64, 0xcbf2_9ce4_8422_2325_u64);
         let mut buffer = vec![0; READ_BYTES];
@@ -169,9 +169,10 @@ pub(super) fn store(
     if ModelChoice::named(&model).is_some_and(ModelChoice::is_invariant) {
         return Err(usage(
             format!(
-                "`--proof` writes orders of operations, which the model `{model}` does not use"
+                "`--proof` is not supported for the model `{model}`, which checks invariants \
+                 instead of ordering operations"
             ),
-            "leave out `--proof`; `squall check` prints the operations that prove a violation",
+            "remove `--proof`; `squall check` prints the operations that demonstrate a violation",
         ));
     }
     let (history, n_objects) = (HistoryName::of(history_path, history)?, proofs.len());
@@ -195,10 +196,7 @@ fn write(path: &Path, header: &Header, proofs: &[impl Serialize]) -> Result<()> 
         out.flush()
     });
     written.map_err(|error| {
-        usage(
-            format!("cannot write `{}`: {error}", path.display()),
-            "choose a file that you can write",
-        )
+        usage(format!("cannot write `{}`: {error}", path.display()), "choose a writable path")
     })
 }
 
@@ -217,7 +215,7 @@ pub(super) fn verify(
     if ModelChoice::named(&header.model).is_none()
         && ![ISOLATION, WORKLOADS].contains(&&*header.model)
     {
-        return Err(wrong(path, 1, &format!("there is no model `{}`", header.model)));
+        return Err(wrong(path, 1, &format!("unknown model `{}`", header.model)));
     }
     let readings = history_file::understand(history_path, reading)?;
     let history = &readings.main.history;
@@ -225,7 +223,8 @@ pub(super) fn verify(
     let name = HistoryName::of(history_path, history)?;
     if header.history != name {
         let what = format!(
-            "its history has {} bytes, {} operations and checksum {}; `{}` has {} bytes, {} operations and checksum {}",
+            "it was written for a history with {} bytes, {} operations and checksum {}, but `{}` \
+             has {} bytes, {} operations and checksum {}",
             header.history.bytes,
             header.history.operations,
             shown(&header.history.fnv1a64),
@@ -247,7 +246,7 @@ pub(super) fn verify(
         let model = ModelChoice::named(header.named.as_ref().unwrap_or(&header.model));
         for gap in gaps(&readings, model, level) {
             verdict = Verdict::Unknown;
-            what.push_str(&format!("\n  left open: {gap}"));
+            what.push_str(&format!("\n  not covered by the proof: {gap}"));
         }
     }
     let (word, code) = match verdict {
@@ -267,10 +266,11 @@ fn replay_workloads(
     lines: &[(u64, String)],
 ) -> Result<(Verdict, String)> {
     let workloads = workloads(history).filter(|all| all.len() == lines.len() && !all.is_empty());
-    let workloads = workloads.ok_or_else(|| wrong(path, 1, "the history has other workloads"))?;
+    let workloads = workloads
+        .ok_or_else(|| wrong(path, 1, "its workloads do not match those of the history"))?;
     let section = |(number, line): &(u64, String)| {
         let said =
-            |error| wrong(path, *number, &format!("this is not the proof of a workload: {error}"));
+            |error| wrong(path, *number, &format!("cannot parse the proof of a workload: {error}"));
         serde_json::from_str::<Section>(line).map_err(said)
     };
     let sections = lines.iter().map(section).collect::<Result<Vec<_>>>()?;
@@ -282,7 +282,7 @@ fn replay_workloads(
             Some(model) => {
                 let judged = judge_with(own, Traces::Missing, &Judging::default());
                 let verdict = worst(judged.examination.objects.iter().map(|it| it.verdict()));
-                (verdict, format!("the rule of the model {} was applied again", model.name()))
+                (verdict, format!("rechecked the invariant of the model {}", model.name()))
             }
             None => {
                 let promised = own.header.as_ref().and_then(|header| header.extra.get(PROMISES));
@@ -318,7 +318,7 @@ fn replay_one(
 ) -> Result<(Verdict, String)> {
     let Some(model) = ModelChoice::named(name) else {
         let all = all_of(history, begins_empty).ok_or_else(|| {
-            wrong(path, 1, "it is about transactions, and the history has other operations")
+            wrong(path, 1, "it covers transactions, but the history contains other operations")
         })?;
         let named = named.and_then(ModelChoice::named);
         let of_store = (named == Some(ModelChoice::Kv)).then_some(Level::STRICT_SERIALIZABLE);
@@ -329,7 +329,7 @@ fn replay_one(
         let (verdict, what) = replay_levels(path, &all, level.or(of_store), lines)?;
         return Ok(match left_out_of_transactions(history, begins_empty) {
             Some(gap) if verdict != Verdict::Invalid => {
-                (Verdict::Unknown, format!("{what}\n  left open: {gap}"))
+                (Verdict::Unknown, format!("{what}\n  not covered by the proof: {gap}"))
             }
             _ => (verdict, what),
         });
@@ -340,11 +340,13 @@ fn replay_one(
     let (verdict, what) = match replay(returned.as_ref().unwrap_or(history), model, &proofs) {
         Ok(Proved::Valid) => (
             Verdict::Valid,
-            format!("{objects} by the model {name}: the order of all operations is valid"),
+            format!(
+                "{objects} checked against the model {name}: the order of all operations is valid"
+            ),
         ),
         Ok(Proved::Invalid(invalid)) => (
             Verdict::Invalid,
-            format!("{invalid} of {objects} not linearizable by the model {name}"),
+            format!("{invalid} of {objects} not linearizable under the model {name}"),
         ),
         Ok(Proved::Open(what)) => (Verdict::Unknown, what),
         Err(error) => {
@@ -388,21 +390,25 @@ fn replay_levels(
             levels.map(|(level, _)| format!("{} ({level})", level.title())).collect();
         if names.is_empty() { "none".to_owned() } else { names.join(", ") }
     };
-    Ok((verdict, format!("what holds: {}; what is broken: {}", named(true), named(false))))
+    Ok((
+        verdict,
+        format!("isolation levels satisfied: {}; violated: {}", named(true), named(false)),
+    ))
 }
 
 /// The lines after the header as proofs.
 fn parsed<T: for<'de> Deserialize<'de>>(path: &Path, lines: &[(u64, String)]) -> Result<Vec<T>> {
     let parsed = lines.iter().map(|(number, line)| {
         codec::from_json(line).map_err(|error| {
-            wrong(path, *number, &format!("this is not the proof of an object: {error}"))
+            wrong(path, *number, &format!("cannot parse the proof of an object: {error}"))
         })
     });
     parsed.collect()
 }
 
 fn wrong(path: &Path, line: u64, what: &str) -> anyhow::Error {
-    let hint = "a proof belongs to one history file, read with the same options as when the proof was written";
+    let hint =
+        "verify a proof against the history file that it was written for, with the same options";
     usage(
         format!("`{}`, line {line}: this proof is not valid: {}", path.display(), shown(what)),
         hint,
@@ -424,25 +430,29 @@ fn read(path: &Path) -> Result<(Header, Vec<(u64, String)>)> {
     };
     let (_, first) = next()?.ok_or_else(|| wrong(path, 1, "the file is empty"))?;
     let header: Header = codec::from_json(&first)
-        .map_err(|error| wrong(path, 1, &format!("this is not the header of a proof: {error}")))?;
+        .map_err(|error| wrong(path, 1, &format!("cannot parse the header: {error}")))?;
     if header.squall_proof != FORMAT {
         return Err(wrong(
             path,
             1,
-            &format!("unknown format {}; this program reads format {FORMAT}", header.squall_proof),
+            &format!(
+                "unknown format version {}; this version of Squall reads format {FORMAT}",
+                header.squall_proof
+            ),
         ));
     }
     let mut proofs = Vec::new();
     while let Some((number, line)) = next()? {
         if proofs.len() == header.n_objects {
-            let what = format!("the header announces {} objects, but more follow", proofs.len());
+            let what =
+                format!("the header declares {} objects, but the file contains more", proofs.len());
             return Err(wrong(path, number, &what));
         }
         proofs.push((number, line));
     }
     if proofs.len() != header.n_objects {
         let what = format!(
-            "the header announces {} objects, but {} follow",
+            "the header declares {} objects, but the file contains {}",
             header.n_objects,
             proofs.len()
         );

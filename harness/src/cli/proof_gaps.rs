@@ -28,20 +28,21 @@ pub(super) fn left_out_of_transactions(history: &History, begins_empty: bool) ->
     history.operations.iter().find(|operation| operation.f == Function::Cas)?;
     let read = of_operations(history, begins_empty).ok()?;
     let refused = plural(read.n_silent as u64, "failed compare-and-set");
-    read.open.or_else(|| (read.n_silent > 0).then(|| format!("{refused} without the value found")))
+    read.open.or_else(|| {
+        (read.n_silent > 0).then(|| format!("{refused} with no record of the value that was found"))
+    })
 }
 
 fn feeds(history: &History) -> Option<String> {
     let feeds = &history.feeds;
     let events = plural(feeds.event_count() as u64, "event");
-    let openings = plural(feeds.openings.len() as u64, "opening");
-    (!feeds.openings.is_empty())
-        .then(|| format!("change feeds, which proofs do not cover: {events} in {openings}"))
+    let openings = plural(feeds.openings.len() as u64, "subscription");
+    (!feeds.openings.is_empty()).then(|| format!("change feeds ({events} in {openings})"))
 }
 
 fn strangers(history: &History) -> Option<String> {
     let first = history.marks.iter().find(|mark| mark.is_operation_of_stranger())?;
-    Some(format!("line {} ends an operation that was never invoked", first.line))
+    Some(format!("line {} completes an operation that was never invoked", first.line))
 }
 
 fn unpromised_workloads(history: &History) -> impl Iterator<Item = String> {
@@ -49,8 +50,9 @@ fn unpromised_workloads(history: &History) -> impl Iterator<Item = String> {
     all.into_iter().filter(|part| part.unpromised).filter_map(|part| {
         let n_operations = part.of(history).operations.len() as u64;
         let (name, operations) = (shown(&part.workload), plural(n_operations, "operation"));
-        (n_operations > 0)
-            .then(|| format!("the workload {name}, of which nothing is promised: {operations}"))
+        (n_operations > 0).then(|| {
+            format!("the workload {name}, for which the store declares no guarantee ({operations})")
+        })
     })
 }
 

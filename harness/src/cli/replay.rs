@@ -34,25 +34,27 @@ const RUNS_USUAL: u32 = 20;
 /// What `squall replay` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct ReplayArgs {
-    /// Run folder, packed run, history file, or a plan of a corpus; `latest` is the last run
+    /// Run directory, run archive, history file, or plan from a fuzzing corpus; `latest` is the
+    /// most recent run
     #[arg(value_name = "RUN|FILE")]
     input: PathBuf,
 
-    /// Number of runs; with more than one the summary says how often the violation came again
+    /// Number of runs; with more than one, the summary reports how often the violation recurred
     /// [default: 1; 20 with `--level best`]
     #[arg(long, value_name = "NUM", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     runs: Option<u32>,
 
-    /// Stops at the first run with the violation
+    /// Stop at the first run that reproduces the violation
     #[arg(long)]
     until_fail: bool,
 
-    /// What is made again [default: recorded]
+    /// How to time and target the faults of the original run [default: recorded]
     #[arg(long, value_name = "LEVEL", value_enum)]
     level: Option<Level>,
 
-    /// Tests a fix: makes as many valid runs as refute the old rate at 95 %. The rate is
-    /// HITS/RUNS [default: what `replay --runs` measured for this run]
+    /// Verify a fix: run until the old failure rate is ruled out with 95 % confidence. RATE is
+    /// FAILURES/RUNS, such as 9/20 [default: the rate that `squall replay --runs` measured for this
+    /// run]
     #[arg(
         long,
         value_name = "RATE",
@@ -62,38 +64,40 @@ pub(super) struct ReplayArgs {
     )]
     fixed: Option<Option<Measured>>,
 
-    /// Plays a run of `squall run --exact` again, byte for byte. Any other run is recorded so; with
-    /// `--until-fail` with one seed after another, until its violation comes
+    /// Replay a run recorded with `squall run --exact`, byte for byte. Any other run is rerun and
+    /// recorded in an emulated machine; add `--until-fail` to try new seeds until the violation
+    /// recurs
     #[arg(long, conflicts_with_all = ["level", "fixed", "print_plan"])]
     exact: bool,
 
-    /// With `--exact`: begins at this time of the report, such as `12.4s`
+    /// With `--exact`: start the replay at this time on the report's timeline, such as `12.4s`
     #[arg(long, value_name = "TIME", value_parser = exact::parse_moment_ms, requires = "exact")]
     at: Option<u64>,
 
-    /// With `--at`: records this many other futures of that moment
+    /// With `--at`: record and check this many alternative executions that diverge at that time
     #[arg(long, value_name = "NUM", requires = "at", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     branch: Option<u32>,
 
-    /// With `--at`: holds the machine at that moment, for a debugger on this port of 127.0.0.1
+    /// With `--at`: pause the emulated machine at that time, and wait for a debugger on this port
+    /// of 127.0.0.1
     #[arg(long, value_name = "PORT", requires = "at", conflicts_with = "branch", value_parser = clap::value_parser!(u16).range(1024..))]
     gdb: Option<u16>,
 
-    /// Prints the plan instead of running it
+    /// Print the plan instead of running it
     #[arg(long, conflicts_with_all = ["runs", "until_fail", "fixed"])]
     print_plan: bool,
 
     #[command(flatten)]
     program: ProgramArgs,
 
-    /// Folder for run folders
+    /// Directory to save runs in
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
 
     #[command(flatten)]
     history: HistoryArgs,
 
-    /// Options of `squall run` that the history does not say, or that are to be others: `squall
+    /// `squall run` arguments that add to or override the settings recorded in the history: `squall
     /// replay FILE -- etcd --serializable`
     #[arg(last = true, value_name = "OPTIONS")]
     with: Vec<String>,
@@ -119,7 +123,8 @@ impl std::str::FromStr for Measured {
             .split_once('/')
             .and_then(|(hits, runs)| Some((hits.parse::<u32>().ok()?, runs.parse::<u32>().ok()?)));
         let rate = rate.filter(|(hits, runs)| (1..=*runs).contains(hits));
-        let (hits, runs) = rate.ok_or("write how often it failed in how many runs: 9/20")?;
+        let (hits, runs) =
+            rate.ok_or("expected FAILURES/RUNS with at least one failure, such as 9/20")?;
         Ok(Measured { hits, runs, level: None })
     }
 }
@@ -135,8 +140,9 @@ pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
     {
         if !args.with.is_empty() || args.program.program.is_some() {
             return Err(usage(
-                "a recorded run cannot be played with another command or program",
-                "leave out `--exact` to make it again with these options",
+                "an exact recording cannot be replayed with different options or a different \
+                 program",
+                "remove `--exact` to start a new run with these options",
             ));
         }
         let out = &args.out;
@@ -150,8 +156,8 @@ pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
     }
     if args.at.is_some() {
         return Err(usage(
-            "this run was not recorded, so no moment of it can be saved",
-            "record it with `squall replay RUN --exact`, and name the new run",
+            "`--at` requires a run that was recorded with `--exact`",
+            "record the run with `squall replay RUN --exact`, then use `--at` on the new run",
         ));
     }
     let mut recalled = Recalled::of(&input, &args.history, &args.with)?;
@@ -172,7 +178,7 @@ pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
         stdout::print(&plan.to_json());
         return Ok(exit::VALID);
     }
-    recalled.left_out.iter().for_each(|what| stdout::note(&format!("left out: {what}")));
+    recalled.left_out.iter().for_each(|what| stdout::note(&format!("incomplete replay: {what}")));
     if level == Level::Simulator {
         let wanted = Broken::in_run(&input, &args.history)?;
         return levels::simulate(&plan, wanted.as_ref(), args.runs.unwrap_or(100));
@@ -183,8 +189,8 @@ pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
         if !args.until_fail {
             if args.runs.is_some() {
                 return Err(usage(
-                    "this run was not recorded, so it cannot be played several times",
-                    "record it with `squall replay RUN --exact`, or add `--until-fail`",
+                    "`--exact --runs` requires a run that was recorded with `--exact`",
+                    "record the run with `squall replay RUN --exact`, or add `--until-fail`",
                 ));
             }
             return exact::run(wish);
@@ -203,7 +209,9 @@ pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
         let mut trials = Trials::new(&args.out, again.words.clone(), group)?;
         let best = levels::best(&recalled.plan, &input, &args.history, &mut trials)?;
         let Some((level, plan)) = best else { return Ok(exit::INTERRUPTED) };
-        stdout::note(&format!("kept: {level}; the rate comes from new runs"));
+        stdout::note(&format!(
+            "selected the replay level {level}; measuring its failure rate with new runs"
+        ));
         again = Again { level, plan, signals: Some(trials.into_signals()), ..again };
     }
     if let Some(before) = before {
@@ -212,7 +220,7 @@ pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
         let code = again.refute(before, needed.unwrap_or_else(|| runs_to_refute(least)))?;
         if let (exit::VALID, Some((list, known))) = (code, &known) {
             list.settle(&known.name)?;
-            stdout::note("the corpus holds this failure for mended");
+            stdout::note("this failure is now marked as fixed in the corpus");
         }
         return Ok(code);
     }
@@ -233,14 +241,20 @@ fn old_rate(given: Option<Measured>, input: &Input, out: &Path) -> Result<Measur
         let is_measured = |run: &RunFolder| kept(run).is_some_and(|rate| rate.hits > 0);
         let hint = match RunFolder::newest(out, is_measured) {
             Some(run) => format!(
-                "the run that was measured last is another one: `squall replay {} --fixed`",
+                "the most recently measured failure rate belongs to a different run; try `squall \
+                 replay {} --fixed`",
                 pasted(run.root())
             ),
-            None => "measure it in the old version with `squall replay RUN --runs 20`, or write \
-                     it: `--fixed=9/20`"
-                .into(),
+            None => {
+                "measure the rate on the unfixed version with `squall replay RUN --runs 20`, or \
+                 specify it, such as `--fixed=9/20`"
+                    .into()
+            }
         };
-        usage("it is not known how often this violation came before", hint)
+        usage(
+            "`--fixed` needs the failure rate before the fix, but none is known for this run",
+            hint,
+        )
     })
 }
 
@@ -281,7 +295,7 @@ impl Again<'_> {
             let is_hit = seen.take(Left::by_last_run_in(&self.args.out), wanted.as_deref());
             stdout::note(&format!("run {number} of {most}: {} with the violation", seen.hits));
             if is_hit && self.args.until_fail {
-                stdout::print(&format!("the violation came in run {number}\n"));
+                stdout::print(&format!("reproduced the violation in run {number}\n"));
                 return Ok(exit::INVALID);
             }
         }
@@ -301,7 +315,7 @@ impl Again<'_> {
         let Some(folder) = input.folder() else { return };
         let rate = Measured { hits: seen.hits, runs: seen.decided, level: Some(self.level) };
         if let Err(error) = stored::write(&folder.rate(), RATE, &rate) {
-            stdout::note(&format!("the rate cannot be kept: {error}"));
+            stdout::note(&format!("cannot save the failure rate: {error}"));
         }
     }
 
@@ -313,7 +327,8 @@ impl Again<'_> {
         while valid < wanted && others < wanted + 10 {
             if self.start(Some(&silence))?.wait(&signals)?.interrupted {
                 stdout::print(&format!(
-                    "no violation in {valid} of {wanted} runs that are needed\n"
+                    "interrupted: no violation in {valid} of the {wanted} runs needed to confirm \
+                     the fix\n"
                 ));
                 return Ok(exit::INTERRUPTED);
             }
@@ -323,7 +338,9 @@ impl Again<'_> {
                     let broken = left.iter().flat_map(Left::violations).next();
                     let message = broken.map_or("", |broken| &broken.message);
                     let number = valid + others + 1;
-                    stdout::print(&format!("not fixed: run {number} broke a rule: {message}\n"));
+                    stdout::print(&format!(
+                        "not fixed: run {number} found a violation: {message}\n"
+                    ));
                     return Ok(exit::INVALID);
                 }
                 Some(Verdict::Valid) => valid += 1,
@@ -333,18 +350,24 @@ impl Again<'_> {
         }
         let Measured { hits, runs, .. } = before;
         if valid < wanted {
-            stdout::print(&format!("{others} runs proved nothing, and only {valid} were valid\n"));
+            stdout::print(&format!(
+                "cannot confirm the fix: {others} runs were inconclusive, and only {valid} were \
+                 valid\n"
+            ));
             return Ok(exit::UNKNOWN);
         }
         stdout::print(&format!(
-            "no violation in {valid} valid runs: at 95 %, it comes less often than before \
-             ({hits} of {runs})\n"
+            "no violation in {valid} valid runs: the old failure rate ({hits} of {runs} runs) is \
+             ruled out with 95 % confidence\n"
         ));
         Ok(exit::VALID)
     }
 
     fn start(&self, says: Option<&std::fs::File>) -> Result<ChildRun> {
-        let says = says.map(std::fs::File::try_clone).transpose().context("say where it speaks")?;
+        let says = says
+            .map(std::fs::File::try_clone)
+            .transpose()
+            .context("cannot redirect the run's output")?;
         let (plan, words) = (Some(self.plan.to_json()), self.words.clone());
         ChildRun::start(&self.args.out, Order { plan, words, says, ..Order::default() })
     }
@@ -356,8 +379,8 @@ impl Again<'_> {
     /// Where runs speak whose words nobody reads.
     fn silence(&self) -> Result<std::fs::File> {
         let out: &Path = &self.args.out;
-        std::fs::create_dir_all(out).with_context(|| format!("make {}", out.display()))?;
-        std::fs::File::options().write(true).open("/dev/null").context("open /dev/null")
+        std::fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
+        std::fs::File::options().write(true).open("/dev/null").context("cannot open /dev/null")
     }
 }
 
@@ -396,21 +419,21 @@ impl Seen {
     fn text(&self, wanted: Option<&str>) -> String {
         let (from, to) = wilson(self.hits, self.decided);
         let what = match wanted {
-            Some(rule) => format!("the violation ({rule}) came again"),
-            None => "a violation came".to_owned(),
+            Some(rule) => format!("the violation ({rule}) recurred"),
+            None => "a violation occurred".to_owned(),
         };
         let mut text = format!(
-            "{what} in {} of {} runs: {:.0} to {:.0} % at 95 %\n",
+            "{what} in {} of {} runs (95 % confidence interval: {:.0} to {:.0} %)\n",
             self.hits,
             self.decided,
             from * 100.0,
             to * 100.0
         );
         if self.others > 0 {
-            text.push_str(&format!("{} more runs broke another rule\n", self.others));
+            text.push_str(&format!("{} other runs found a different violation\n", self.others));
         }
         if self.undecided > 0 {
-            text.push_str(&format!("{} more runs proved nothing\n", self.undecided));
+            text.push_str(&format!("{} more runs were inconclusive\n", self.undecided));
         }
         text
     }
@@ -453,7 +476,7 @@ mod tests {
         let text = seen.text(Some("linearizability"));
         assert!(
             text.starts_with(
-                "the violation (linearizability) came again in 1 of 3 runs: 6 to 79 %"
+                "the violation (linearizability) recurred in 1 of 3 runs (95 % confidence interval: 6 to 79 %)"
             ),
             "{text}"
         );

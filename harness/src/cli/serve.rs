@@ -13,12 +13,12 @@ use crate::report::stdout;
 /// What `squall serve` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct ServeArgs {
-    /// Folder that holds the run folders
+    /// Directory that contains the saved runs
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
 
-    /// Address and port of the pages. Other machines can read the runs if it is not a loopback
-    /// address
+    /// Address and port to listen on. Unless this is a loopback address, other machines can read
+    /// the runs
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7070")]
     listen: SocketAddr,
 }
@@ -28,11 +28,12 @@ pub(super) fn serve(args: &ServeArgs) -> Result<u8> {
     let folder = args.out.display();
     if !args.out.is_dir() {
         stdout::note(&format!(
-            "there is no folder {folder} yet; what is made there appears at once"
+            "the directory {folder} does not exist yet; runs will appear as soon as they are \
+             saved there"
         ));
     }
     serve::serve(&args.out, nights::html, args.listen, |address| {
-        stdout::print(&format!("the runs in {folder}: http://{address}/\n"));
+        stdout::print(&format!("serving the runs in {folder} at http://{address}/\n"));
     })?;
     Ok(exit::VALID)
 }

@@ -15,20 +15,21 @@ use crate::report::{operation_at, stdout};
 /// What `squall show` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct ShowArgs {
-    /// Run folder or history file; `latest` is the last run
+    /// Run directory or history file; `latest` is the most recent run
     #[arg(value_name = "RUN|FILE")]
     input: PathBuf,
 
-    /// Number of the operation, as the report page has it: 1 was invoked first
+    /// Number of the operation, as shown in the HTML report. Operations are numbered from 1 in
+    /// order of invocation
     #[arg(long = "op", value_name = "NUM", required_unless_present = "at")]
     number: Option<u32>,
 
-    /// Shows the nodes' files and logs instead, as they were at this time of the report; the run was
-    /// recorded with `--exact`
+    /// Show the nodes' files and logs as they were at this time on the report's timeline, instead
+    /// of an operation. Requires a run recorded with `--exact`
     #[arg(long, value_name = "TIME", value_parser = exact::parse_moment_ms, conflicts_with = "number")]
     at: Option<u64>,
 
-    /// Folder that holds `latest` and the run folders
+    /// Directory that contains the saved runs and `latest`
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
 
@@ -43,7 +44,10 @@ pub(super) fn show(args: &ShowArgs) -> Result<u8> {
         return exact::show(folder, &args.out, at_ms);
     }
     let Some(number) = args.number else {
-        return Err(usage("a history file does not hold the nodes' files", "name a run folder"));
+        return Err(usage(
+            "`--at` shows the nodes' files, which a history file does not contain",
+            "pass a run directory instead",
+        ));
     };
     let history = history_file::read(&input.history(), &args.history)?;
     let Some(operation) = operation_at(&history, number) else {
@@ -60,8 +64,8 @@ fn text(history: &History, number: u32, operation: &Operation) -> String {
     let moment = |time_ns: u64| history.moment(time_ns, 9);
     let ended = match operation.outcome {
         Outcome::Ok => "ok",
-        Outcome::Fail => "failed: it did not happen",
-        Outcome::Unknown => "unknown: it may have happened",
+        Outcome::Fail => "failed: the operation did not take effect",
+        Outcome::Unknown => "unknown: the operation may have taken effect",
     };
     let lines = [Some(operation.invoke_line()), operation.complete_line()]
         .map(|line| line.map_or_else(|| "-".to_owned(), |line| line.to_string()));
@@ -70,10 +74,10 @@ fn text(history: &History, number: u32, operation: &Operation) -> String {
             "operation",
             Some(format!("{} of {}", count(number.into()), count(history.operations.len() as u64))),
         ),
-        ("does", Some(history.function(operation).to_owned())),
+        ("function", Some(history.function(operation).to_owned())),
         ("key", history.key(operation).map(str::to_owned)),
         ("argument", Some(history.shown_value(operation.argument).into_owned())),
-        ("saw", operation.observed().map(|seen| history.shown_value(seen).into_owned())),
+        ("result", operation.observed().map(|seen| history.shown_value(seen).into_owned())),
         ("outcome", Some(ended.to_owned())),
         ("error", history.error_kind(operation).map(str::to_owned)),
         ("invoked", Some(moment(operation.invoked_ns))),

@@ -22,47 +22,48 @@ use crate::sim;
 /// What `squall shrink` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct ShrinkArgs {
-    /// Run folder, packed run or history file of a violation; `latest` is the last run
+    /// Run directory, run archive or history file that shows the violation; `latest` is the most
+    /// recent run
     #[arg(value_name = "RUN|FILE")]
     input: PathBuf,
 
-    /// Time for all runs, those that measure the result among them
+    /// Total time limit, including the runs that measure how often the minimized plan fails
     #[arg(long, value_name = "TIME", default_value = "30m", value_parser = parse_time_ms)]
     budget: u64,
 
-    /// Maximum number of runs, if they end before the time
+    /// Stop after this many runs, even if time is left
     #[arg(long, value_name = "NUM", value_parser = clap::value_parser!(u32).range(1..))]
     runs: Option<u32>,
 
-    /// Number of parallel runs [default: number of processors]
+    /// Number of runs to execute in parallel [default: number of CPUs]
     #[arg(long, value_name = "NUM", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: Option<u8>,
 
-    /// quorum, raft: makes all runs in the simulator, many per second. Faults that it cannot play are
-    /// left out
+    /// quorum, raft: run in the simulator, which completes many runs per second. Faults that it
+    /// cannot simulate are omitted
     #[arg(long, conflicts_with = "program")]
     simulator: bool,
 
-    /// Folder for the plan and all steps to it; the same command goes on there [default:
-    /// results/shrink-RUN]
+    /// Directory for the minimized plan and the intermediate steps; repeating the command resumes
+    /// from there [default: results/shrink-RUN]
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
 
     #[command(flatten)]
     program: ProgramArgs,
 
-    /// Folder with the run folders
+    /// Directory that contains the saved runs and `latest`
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
 
     #[command(flatten)]
     history: HistoryArgs,
 
-    /// Dies with the process that started it
+    /// Exit when the parent process exits
     #[arg(long, hide = true)]
     supervised: bool,
 
-    /// Options of `squall run` that the history does not say
+    /// `squall run` arguments for settings that the history does not record
     #[arg(last = true, value_name = "OPTIONS")]
     with: Vec<String>,
 }
@@ -79,11 +80,13 @@ pub(super) fn shrink(args: &ShrinkArgs) -> Result<u8> {
     let input = history_file::open(&args.input, &args.out)?;
     let broken = Broken::expected(&input, &args.history)?;
     let mut recalled = Recalled::of(&input, &args.history, &args.with)?;
-    recalled.left_out.iter().for_each(|what| stdout::note(&format!("left out: {what}")));
+    recalled.left_out.iter().for_each(|what| stdout::note(&format!("incomplete replay: {what}")));
     if args.simulator {
-        sim::check(&recalled.plan).map_err(|why| usage(why, "leave out `--simulator`"))?;
+        sim::check(&recalled.plan).map_err(|why| usage(why, "remove `--simulator`"))?;
         let refusals = sim::refusals(&recalled.plan);
-        refusals.iter().for_each(|(kind, why)| stdout::note(&format!("left out {kind}: {why}")));
+        refusals
+            .iter()
+            .for_each(|(kind, why)| stdout::note(&format!("omitted the fault {kind}: {why}")));
         recalled.plan.leave_out(&refusals);
     }
     let run = input.folder().map_or_else(|| args.input.clone(), |folder| folder.typed());

@@ -23,8 +23,10 @@ use crate::systems::SYSTEMS;
 
 /// What `squall sim` takes.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "A plan file can stand in place of SYSTEM: `squall sim plan.json`.\n\
-    Each run has a seed, and `--runs 1 --seed NUM` makes the same run again, for ever.")]
+#[command(
+    after_help = "SYSTEM can also be a plan file: `squall sim plan.json`.\nEach run has its own seed, and \
+     `--runs 1 --seed NUM` reproduces that run deterministically."
+)]
 pub(super) struct SimArgs {
     #[command(flatten)]
     plan_args: PlanArgs,
@@ -33,11 +35,11 @@ pub(super) struct SimArgs {
     #[arg(long, value_name = "NUM", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     runs: u64,
 
-    /// Number of parallel runs [default: number of processors]
+    /// Number of runs to execute in parallel [default: number of CPUs]
     #[arg(long, value_name = "NUM", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: Option<u8>,
 
-    /// Folder for run folders; the first run of each different failure gets one
+    /// Directory to save runs in; only the first run of each distinct failure is saved
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
 }
@@ -60,8 +62,11 @@ impl Subject<'_> {
         usual.seed = args.seed;
         if format!("{usual:?}") != format!("{args:?}") {
             return Err(usage(
-                format!("`{name}` is a plan, which says all but the seed itself"),
-                "leave the other options out, or change the plan",
+                format!(
+                    "`{name}` is a plan file, so only its seed can be overridden on the command \
+                     line"
+                ),
+                "remove the other options, or edit the plan",
             ));
         }
         Ok(Subject::Plan(Box::new(read(Path::new(name))?)))
@@ -83,7 +88,8 @@ impl Subject<'_> {
 
     /// Refuses what the simulator cannot play, and says what it leaves out of a storm.
     fn refuse(&self, first: &Plan) -> Result<()> {
-        sim::check(first).map_err(|why| usage(why, "use `squall run`"))?;
+        sim::check(first)
+            .map_err(|why| usage(why, "use `squall run` to test on a real cluster"))?;
         let refusals = sim::refusals(first);
         let said: Vec<String> =
             refusals.iter().map(|(kind, why)| format!("{kind}: {why}")).collect();
@@ -91,7 +97,7 @@ impl Subject<'_> {
             Subject::Plan(_) if said.is_empty() => Ok(()),
             Subject::Plan(_) => Err(usage(
                 format!("the plan has faults that cannot be simulated: {}", said.join("; ")),
-                "use `squall run --plan`, or remove them",
+                "run the plan on a real cluster with `squall run --plan`, or remove these faults",
             )),
             Subject::Words(args) => {
                 if let Some(refusal) =
@@ -99,7 +105,7 @@ impl Subject<'_> {
                 {
                     return Err(refusal);
                 }
-                said.iter().for_each(|why| stdout::note(&format!("left out fault {why}")));
+                said.iter().for_each(|why| stdout::note(&format!("omitted the fault {why}")));
                 Ok(())
             }
         }
@@ -171,10 +177,11 @@ pub(super) fn serve_batch() -> Result<u8> {
     let mut out = std::io::stdout().lock();
     for line in std::io::stdin().lock().lines() {
         let words: Vec<String> =
-            codec::from_json(&line.context("read what to play")?).context("read the words")?;
+            codec::from_json(&line.context("cannot read the next run to simulate")?)
+                .context("cannot parse the arguments of the run to simulate")?;
         let outcome = explore::play(&of_words(&words)?);
         let line = codec::json(&outcome);
-        writeln!(out, "{line}").and_then(|()| out.flush()).context("answer")?;
+        writeln!(out, "{line}").and_then(|()| out.flush()).context("cannot write the result")?;
     }
     Ok(exit::of_verdict(Verdict::Valid, false))
 }

@@ -11,12 +11,16 @@ const ELSEWHERE: [(&str, &str, &str); 5] = [
     (
         "compare",
         "--budget",
-        "`--time` is the length of a run, and `--repetitions` how many there are",
+        "use `--time` to set the length of each run, and `--repetitions` to set the number of runs",
     ),
-    ("run", "--budget", "`--time` is the length of a run, and `--runs` how many there are"),
-    ("sim", "--budget", "`--runs` says how many runs there are"),
-    ("fuzz", "--runs", "`--budget` says how long it may take"),
-    ("fuzz", "--time", "`--budget` says how long it may take"),
+    (
+        "run",
+        "--budget",
+        "use `--time` to set the length of each run, and `--runs` to set the number of runs",
+    ),
+    ("sim", "--budget", "use `--runs` to set the number of runs"),
+    ("fuzz", "--runs", "use `--budget` to set how long the campaign runs"),
+    ("fuzz", "--time", "use `--budget` to set how long the campaign runs"),
 ];
 
 /// The error with a tip that helps.
@@ -25,8 +29,11 @@ pub(super) fn helped(mut error: clap::Error, words: &[String]) -> clap::Error {
     if let (ErrorKind::InvalidValue, true, Some(kind)) = (error.kind(), is_init, words.get(2)) {
         let tip = match database::hint(kind) {
             tip if tip.starts_with("`squall init") => tip,
-            _ => "`squall init http`, `python` or `sh` writes a file to begin with for any store"
-                .into(),
+            _ => {
+                "for any other store, start from a generic template: `squall init http`, `python` \
+                 or `sh`"
+                    .into()
+            }
         };
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
         return error;
@@ -67,7 +74,7 @@ fn tip(command: &str, typed: &str) -> Option<String> {
     let lower = typed.trim_start_matches('-').to_ascii_lowercase().replace('_', "-");
     let mut options = program.find_subcommand(command)?.get_arguments();
     let is_there = options.any(|option| option.get_long() == Some(lower.as_str()));
-    is_there.then(|| format!("write it as `--{lower}`"))
+    is_there.then(|| format!("did you mean `--{lower}`?"))
 }
 
 /// Asks for the unit of a time that was typed without one, as seconds are rarely what is meant by
@@ -91,7 +98,8 @@ pub(super) fn without_unit(words: &[String]) -> Option<String> {
     };
     let (name, value) = typed.find(|(name, _)| is_time(name))?;
     Some(format!(
-        "`--{name} {value}` has no unit, and is {value} s; write `{value}s`, or `{value}m` for minutes"
+        "`--{name} {value}` has no unit and is read as {value} seconds; use `{value}s`, or \
+         `{value}m` for minutes"
     ))
 }
 
@@ -111,9 +119,9 @@ mod tests {
 
     #[test]
     fn an_option_of_another_command_or_case_is_named() {
-        assert!(said("squall compare --budget 2m").contains("`--repetitions` how many"));
-        assert!(said("squall run --N 3").contains("write it as `--n`"));
-        assert!(said("squall run --fault_every 3s").contains("write it as `--fault-every`"));
+        assert!(said("squall compare --budget 2m").contains("`--repetitions` to set the number"));
+        assert!(said("squall run --N 3").contains("did you mean `--n`"));
+        assert!(said("squall run --fault_every 3s").contains("did you mean `--fault-every`"));
         let other = said("squall run --nix 3");
         assert!(!other.contains("as a value"), "{other}");
     }
@@ -127,7 +135,7 @@ mod tests {
     #[test]
     fn a_time_without_a_unit_is_said_in_seconds() {
         let note = without_unit(&words("squall fuzz --budget 6")).unwrap();
-        assert!(note.starts_with("`--budget 6` has no unit, and is 6 s"), "{note}");
+        assert!(note.starts_with("`--budget 6` has no unit, and is read as 6 seconds"), "{note}");
         for slip in ["squall run --time=90", "squall shrink x --budget 5"] {
             assert!(without_unit(&words(slip)).is_some(), "{slip}");
         }

@@ -16,11 +16,11 @@ use crate::seed::draw_seed;
 /// What `squall zoo` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct ZooArgs {
-    /// Comma-separated bugs to look for; see `squall list bugs` [default: all]
+    /// Comma-separated planted bugs to look for; see `squall list bugs` [default: all]
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     bugs: Vec<Bug>,
 
-    /// Start no new run after this time
+    /// Do not start new runs after this time
     #[arg(long, value_name = "TIME", default_value = "30m", value_parser = parse_time_ms)]
     budget: u64,
 
@@ -28,37 +28,38 @@ pub(super) struct ZooArgs {
     #[arg(long, value_name = "NUM")]
     runs: Option<u32>,
 
-    /// Stops when every bug was found once and every control was run once
+    /// Stop once every bug has been found and every control (a store without a planted bug) has
+    /// been run
     #[arg(long)]
     until_found: bool,
 
-    /// Gives every other run of a bug the faults and clients that `squall list bugs` names for it.
-    /// Without it, all bugs meet the same storms
+    /// In every second run of a bug, use the faults and client options that `squall list bugs`
+    /// suggests for it. By default, all bugs are tested under the same faults
     #[arg(long)]
     hints: bool,
 
-    /// Minimum number of bugs to find; with fewer the exit code is 2
+    /// Minimum number of bugs to find; the exit code is 2 if fewer are found
     #[arg(long, value_name = "NUM")]
     expect: Option<usize>,
 
-    /// Seed for all random choices; if omitted, one is drawn and printed first
+    /// Seed for all random choices [default: a random seed, printed first]
     #[arg(long, value_name = "NUM")]
     seed: Option<u64>,
 
-    /// First simulate each bug and control this many times; shown in a separate column, not counted
-    /// in the score
+    /// First run each bug and each bug-free control this many times in the simulator. These results
+    /// get a separate column and do not count towards the score
     #[arg(long, value_name = "NUM", default_value_t = 0)]
     simulated: u32,
 
-    /// Number of parallel runs [default: three for each processor]
+    /// Number of runs to execute in parallel [default: three per CPU]
     #[arg(long, value_name = "NUM", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: Option<u8>,
 
-    /// Prints the score as JSON
+    /// Print the score as JSON
     #[arg(long)]
     json: bool,
 
-    /// Folder for the zoo's own folder
+    /// Directory in which to create the results directory, `zoo-TIME-seedSEED`
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
 }
@@ -83,7 +84,7 @@ pub(super) fn visit(args: &ZooArgs) -> Result<u8> {
         // A visit that never began leaves nothing.
         .inspect_err(|_| drop(std::fs::remove_dir(&folder)))?;
     stdout::print(if args.json { &visit.json } else { &visit.text });
-    stdout::note(&format!("kept in {}", folder.display()));
+    stdout::note(&format!("results saved in {}", folder.display()));
     Ok(match args.expect {
         _ if visit.false_alarms > 0 => exit::INVALID,
         _ if visit.interrupted => exit::INTERRUPTED,
@@ -98,7 +99,7 @@ fn create_folder(out: &Path, seed: u64) -> Result<PathBuf> {
     std::fs::create_dir_all(out).and_then(|()| std::fs::create_dir(&folder)).map_err(|error| {
         usage(
             format!("cannot create `{}`: {error}", folder.display()),
-            "choose a folder that you can write with `--out DIR`",
+            "choose a writable directory with `--out DIR`",
         )
     })?;
     Ok(folder)

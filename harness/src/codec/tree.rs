@@ -241,7 +241,8 @@ impl<'de> Deserializer<'de> for Node<'_> {
 fn counted(fields: usize) -> String {
     let found = if fields == 0 { "none" } else { "several" };
     format!(
-        "expected one field here, found {found}: an injection has one fault, a `when` one event, a target one way to choose"
+        "expected exactly one field here, found {found}: an injection takes one fault, a `when` \
+         takes one event, and a target takes one selector"
     )
 }
 

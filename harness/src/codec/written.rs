@@ -112,7 +112,8 @@ impl<'a> Written<'a> {
             Form::Toml => format!("{{ {word} = … }}"),
         };
         format!(
-            "`{word}` needs a value: write `{written}`; `squall plan --schema` lists the values"
+            "`{word}` needs a value, as in `{written}`; `squall plan --schema` lists the allowed \
+             values"
         )
     }
 
@@ -192,9 +193,9 @@ mod tests {
             ("{\"list\": [{\"Moves\": {\"by\": [1,\n 200]}}]}", "line 2, column 4: invalid value"),
             (
                 "{\"list\": [\"Waits\"]}",
-                "line 1, column 17: `Waits` needs a value: write `{\"Waits\"",
+                "line 1, column 17: `Waits` needs a value, as in `{\"Waits\"",
             ),
-            ("{\"list\": [{}]}", "line 1, column 12: expected one field here, found none"),
+            ("{\"list\": [{}]}", "line 1, column 12: expected exactly one field here, found none"),
             ("{\"numbers\": {\"1\": true, \"a\\\"}\": true}}", "line 1, column 30: invalid type"),
             ("{\"name\": \"a\",\n \"name\": \"b\"}", "line 2, column 7: duplicate field `name`"),
             ("{\"name\": \"a\"", "line 1, column 12: EOF while parsing an object"),
@@ -212,7 +213,7 @@ mod tests {
             ("name = 17", "line 1, column 8: invalid type: integer `17`, expected a string"),
             ("list = [\"Idle\",\n \"Idl\"]", "line 2, column 2: unknown variant `Idl`"),
             ("[[list]]\n[list.Moves]\nby = [1, 200]", "line 3, column 10: invalid value"),
-            ("list = [\"Waits\"]", "line 1, column 9: `Waits` needs a value: write `{ Waits ="),
+            ("list = [\"Waits\"]", "line 1, column 9: `Waits` needs a value, as in `{ Waits ="),
             ("name = \"a\"\nname = \"b\"", "line 2, column 1: duplicate key"),
         ] {
             let read = Written::toml(text).and_then(|written| written.read::<Outer>());

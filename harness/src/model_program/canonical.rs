@@ -18,7 +18,7 @@ pub(super) fn canonical(value: &RawValue) -> Result<String, String> {
 }
 
 fn write(text: &mut String, json: &str, depth: usize) -> Result<(), String> {
-    let unreadable = |error| format!("a value in it cannot be read ({error})");
+    let unreadable = |error| format!("it contains a value that cannot be parsed ({error})");
     match json.as_bytes().first() {
         Some(b'[' | b'{') if depth == DEPTH_MAX => {
             return Err(format!("a value may be nested at most {DEPTH_MAX} levels deep"));

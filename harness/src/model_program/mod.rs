@@ -22,18 +22,20 @@ use crate::exit::usage;
 use crate::report::stdout;
 
 /// The protocol, for `squall check --help`.
-pub(crate) const HELP: &str = r#"A model program answers each line on its stdin with one line on its stdout (docs/models.md):
+pub(crate) const HELP: &str = r#"A model program responds to each request on stdin with one line on stdout (see docs/models.md):
   {"request":"init"}                        {"state":STATE}
-  {"request":"partition","op":OP}           {"partition":KEY}, or null as the KEY of all operations
-  {"request":"step","op":OP,"state":STATE}  {"states":[STATE,...]}; none means illegal
-OP has the fields of the file, and _f, _key, _input, _output, _outcome ("ok", "fail" or "unknown"),
-_error, _process, _start and _end."#;
+  {"request":"partition","op":OP}           {"partition":KEY}; always null to disable partitioning
+  {"request":"step","op":OP,"state":STATE}  {"states":[STATE,...]}; empty if OP is illegal in STATE
+
+OP contains the operation's fields from the history file, plus _f, _key, _input, _output, _outcome
+("ok", "fail" or "unknown"), _error, _process, _start and _end."#;
 
 /// Most characters of a request or an answer in an error.
 const QUOTED_CHARS_MAX: usize = 1_000;
 
 /// The hint for an answer that breaks the protocol.
-const PROTOCOL: &str = "answer each request with one line of JSON on stdout, and print anything else to stderr; see docs/models.md";
+const PROTOCOL: &str = "respond to each request with one line of JSON on stdout, and print anything else to stderr; \
+     see docs/models.md";
 
 /// A running model program.
 pub(crate) struct ModelProgram<'a> {
@@ -67,27 +69,31 @@ impl<'a> ModelProgram<'a> {
         let quoted = |text: &str| visible(text.trim_end(), QUOTED_CHARS_MAX);
         let (what, hint) = match failure {
             Failure::Stopped => return Ok(()),
-            Failure::Exited(Some(status)) if matches!(status.code(), Some(126 | 127)) => {
-                (format!("could not be started ({status})"), "check the command in a shell")
-            }
+            Failure::Exited(Some(status)) if matches!(status.code(), Some(126 | 127)) => (
+                format!("could not be started ({status})"),
+                "check that the command runs in a shell",
+            ),
             Failure::Exited(status) => {
-                let how = status.map_or("closed its stdout".into(), |it| format!("ended ({it})"));
-                let hint = "it must answer requests until its stdin ends; see docs/models.md";
-                (format!("{how} without an answer"), hint)
+                let how = status.map_or("closed its stdout".into(), |it| format!("exited ({it})"));
+                let hint = "the program must keep responding to requests until its stdin is closed; see \
+                     docs/models.md";
+                (format!("{how} without responding"), hint)
             }
             Failure::Silent(time) => (
-                format!("gave no answer within {}", seconds(time)),
-                "end each answer with a newline and flush stdout; if the program is only slow, raise `--model-timeout` and `--budget`",
+                format!("did not respond within {}", seconds(time)),
+                "end each response with a newline and flush stdout; if the program is just slow, \
+                 raise `--model-timeout` and `--budget`",
             ),
             Failure::LongLine => {
                 (format!("printed a line of more than {} MiB", process::LINE_MAX >> 20), PROTOCOL)
             }
-            Failure::Unread => ("answered without reading its input".to_owned(), PROTOCOL),
-            Failure::Surplus(text) => {
-                (format!("printed more lines than it got requests: `{}`", quoted(&text)), PROTOCOL)
-            }
+            Failure::Unread => ("responded without reading its input".to_owned(), PROTOCOL),
+            Failure::Surplus(text) => (
+                format!("printed more lines than it received requests: `{}`", quoted(&text)),
+                PROTOCOL,
+            ),
             Failure::Malformed { answer, why } => {
-                (format!("answered `{}`, but {why}", quoted(&answer)), PROTOCOL)
+                (format!("responded with `{}`, but {why}", quoted(&answer)), PROTOCOL)
             }
             Failure::Io(error) => (format!("cannot be reached: {error}"), ""),
         };
@@ -112,7 +118,7 @@ impl<'a> ModelProgram<'a> {
             let object: BTreeMap<String, &RawValue> = serde_json::from_slice(line)
                 .map_err(|error| format!("that is not a JSON object ({error})"))?;
             let only = object.first_key_value().filter(|_| object.len() == 1);
-            let (name, value) = only.ok_or("an answer has exactly one field")?;
+            let (name, value) = only.ok_or("a response must have exactly one field")?;
             answers.push(parse(name, value)?);
             Ok(())
         });
@@ -127,7 +133,7 @@ impl ExternalModel for ModelProgram<'_> {
     fn initial_state(&mut self) -> Option<String> {
         let parse = |name: &str, value: &RawValue| match name {
             "state" => canonical(value),
-            _ => Err(r#"the answer to `init` is {"state": STATE}"#.to_owned()),
+            _ => Err(r#"the response to `init` must be {"state": STATE}"#.to_owned()),
         };
         self.ask(&[r#"{"request":"init"}"#.to_owned()], parse)?.pop()
     }
@@ -143,7 +149,7 @@ impl ExternalModel for ModelProgram<'_> {
                 _ => None,
             };
             let keys = keys.ok_or(
-                r#"the answer to `partition` is {"partition": KEY}, {"partitions": [KEY, …]} or {"partition": null}"#,
+                r#"the response to `partition` must be {"partition": KEY}, {"partitions": [KEY, …]} or {"partition": null}"#,
             )?;
             // Neither guess is safe: that such an operation touches all keys, or none.
             if *is_partitioned.get_or_insert(!keys.is_empty()) == keys.is_empty() {
@@ -160,7 +166,9 @@ impl ExternalModel for ModelProgram<'_> {
         let request = |op| format!(r#"{{"request":"step","op":{op},"state":{state}}}"#);
         let parse = |name: &str, value: &RawValue| {
             let states = if name == "states" { list(value)? } else { None };
-            states.ok_or_else(|| r#"the answer to `step` is {"states": [STATE, …]}"#.to_owned())
+            states.ok_or_else(|| {
+                r#"the response to `step` must be {"states": [STATE, …]}"#.to_owned()
+            })
         };
         self.ask(&operations.iter().map(request).collect::<Vec<_>>(), parse)
     }

@@ -23,19 +23,21 @@ use crate::results::results_error;
 use crate::results::{self, Input, STANDARD_INPUT};
 
 /// What can be read, below the flags of `squall check --help`.
-pub(crate) const FORMATS: &str = r#"History formats, plain or compressed with gzip, in UTF-8 or UTF-16:
-  squall        one JSON object per line, two lines per operation, as below
-  operations    one JSON object per operation, as at the end
+pub(crate) const FORMATS: &str = r#"History formats (plain or gzip-compressed, in UTF-8 or UTF-16):
+  squall        one JSON object per line, two lines per operation (first example below)
+  operations    one JSON object per operation (second example below)
   edn           Jepsen's history.edn
   jepsen-log    Jepsen's jepsen.log, console output or history.txt
   porcupine-kv  Porcupine's key-value operations
-  etcd          operations.json of etcd's robustness tests, or the folder of their report
+  etcd          operations.json from etcd's robustness tests, or their report directory
   sqh           Squall's binary history
-The JSON can also be one array, span several lines, or follow the time stamps of a log.
 
-An example. "time" is in nanoseconds. "type" is "invoke" when an operation begins, then "ok" (it
-happened), "fail" (it never will) or "info" (nobody knows). A process has a number or a name, and
-does one thing at a time. After an "info" it gets a new number.
+JSON objects may also be in one array, span several lines, or follow the timestamp of a log line.
+
+In this example, "time" is in nanoseconds. "type" is "invoke" when an operation starts, and then
+"ok" (it took effect), "fail" (it did not and never will) or "info" (the outcome is unknown). A
+process is identified by a number or a name, and runs one operation at a time. After an "info", the
+client must continue under a new process number.
   {"time":1000,"type":"invoke","process":0,"f":"write","key":"x","value":1}
   {"time":1500,"type":"invoke","process":1,"f":"read","key":"x","value":null}
   {"time":2000,"type":"ok","process":0,"f":"write","key":"x","value":1}
@@ -47,8 +49,8 @@ The same read with one object per operation:
 /// How to read a history file.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct HistoryArgs {
-    /// Format of the file [default: guessed from its content]
-    #[arg(long, value_name = "FORMAT", value_parser = clap::builder::PossibleValuesParser::new(Format::ALL.map(Format::name)))]
+    /// Format of the history file [default: detected from its content]
+    #[arg(long, value_name = "FORMAT", value_parser = clap::builder::PossibleValuesParser::new(Format::ALL.map(Format::name)), help_heading = "History file")]
     pub(crate) format: Option<String>,
 
     #[command(flatten)]
@@ -66,57 +68,64 @@ pub(crate) struct HistoryArgs {
 /// What a foreign history cannot say about itself.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct MeaningArgs {
-    /// Whether values in the history are tuples `[key value]`
-    #[arg(long, value_name = "yes|no|auto", value_enum, default_value = "auto")]
+    /// Whether each value in the history is a `[key value]` tuple, as with `jepsen.independent`
+    #[arg(
+        long,
+        value_name = "yes|no|auto",
+        value_enum,
+        default_value = "auto",
+        help_heading = "History file"
+    )]
     independent: Tuples,
 
-    /// Value of a register before the first write: 0, nil, '"a"'
-    #[arg(long, value_name = "VALUE", value_parser = edn_value)]
+    /// Initial value of every register, in EDN: 0, nil, '"a"'
+    #[arg(long, value_name = "VALUE", value_parser = edn_value, help_heading = "History file")]
     init: Option<EdnValue>,
 
-    /// What orders the operations: their times or their lines [default: what the file has; both are
-    /// tried if they contradict each other]
-    #[arg(long, value_name = "time|lines", value_enum)]
+    /// Whether to order events by their timestamps or by their lines in the file [default:
+    /// whichever the file provides; both are tried if they disagree]
+    #[arg(long, value_name = "time|lines", value_enum, help_heading = "History file")]
     order: Option<By>,
 
-    /// What the names in the file mean, where Squall does not know them:
-    /// time=t_ns,process=worker,write=set,ttl=lifetime,ignore=trace_id
-    #[arg(long, value_name = "OURS=THEIRS,…")]
+    /// Map Squall's field and operation names to the names used in the file, where Squall does not
+    /// recognize them: time=t_ns,process=worker,write=set,ttl=lifetime,ignore=trace_id
+    #[arg(long, value_name = "OURS=THEIRS,…", help_heading = "History file")]
     fields: Vec<FieldNames>,
 
-    /// Whether `1`, `1.0`, `"1"` and `[1]` are one value [default: both are tried]
-    #[arg(long, value_name = "exact|alike", value_enum)]
+    /// Whether `1`, `1.0`, `"1"` and `[1]` count as the same value [default: both interpretations
+    /// are tried]
+    #[arg(long, value_name = "exact|alike", value_enum, help_heading = "History file")]
     values: Option<Numbers>,
 
-    /// Refuses a file that has anything Squall does not understand and `--fields ignore=…` does not
-    /// name, or that can be read in more than one way
-    #[arg(long)]
+    /// Reject a file that is ambiguous, or that contains anything Squall does not recognize, except
+    /// for fields listed in `--fields ignore=…`
+    #[arg(long, help_heading = "History file")]
     strict: bool,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Numbers {
-    /// Each spelling is a value
+    /// Treat them as different values
     Exact,
-    /// They are one value
+    /// Treat them as the same value
     Alike,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum By {
-    /// The times in the file
+    /// Use the timestamps
     Time,
-    /// The order of the lines, or of their indices
+    /// Use the order of the lines, or their index fields
     Lines,
 }
 
 #[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
 enum Tuples {
-    /// Each key is judged separately
+    /// Values are tuples, and each key is checked separately
     Yes,
     /// All operations act on one object
     No,
-    /// Guesses, and prints the guess
+    /// Detect tuples automatically, and print the choice
     #[default]
     Auto,
 }
@@ -168,7 +177,10 @@ pub(crate) fn open(named: &Path, out_dir: &Path) -> Result<Input> {
     if let Input::File(path) = &input
         && path.file_name() != named.file_name()
     {
-        stdout::note(&format!("found this history in the folder: `{}`", path.display()));
+        stdout::note(&format!(
+            "using the history file found in the directory: `{}`",
+            path.display()
+        ));
     }
     Ok(input)
 }
@@ -180,9 +192,11 @@ fn unpack(file: &Path, out_dir: &Path) -> Result<Input> {
     faults.iter().for_each(|fault| stdout::note(fault));
     let has_plan = [folder.replay(), folder.plan()].iter().any(|path| path.is_file());
     if !folder.history().is_file() {
-        stdout::note("without its history the run can be made again, but not judged");
+        stdout::note("the archive has no history, so the run can be replayed but not checked");
     } else if !has_plan {
-        stdout::note("without its plan the run is made again from its history");
+        stdout::note(
+            "the archive has no plan, so a replay will reconstruct the plan from the history",
+        );
     }
     Ok(Input::Folder(folder))
 }
@@ -191,7 +205,7 @@ fn unpack(file: &Path, out_dir: &Path) -> Result<Input> {
 pub(crate) fn refuse_unnamed(path: &Path) -> Result<()> {
     if path == Path::new(STANDARD_INPUT) || path.is_dir() {
         return Err(usage(
-            "a proof needs a history in one file",
+            "a proof requires the history to be a single file, not standard input or a directory",
             "save the history to a file first",
         ));
     }
@@ -207,8 +221,8 @@ pub(crate) fn read(path: &Path, args: &HistoryArgs) -> Result<History> {
 pub(crate) fn refuse_unportable(history: &History, what: &str) -> Result<()> {
     history.unportable_field().map_or(Ok(()), |field| {
         Err(usage(
-            format!("{what} cannot express what `{}` means in this history", field.escape_debug()),
-            "run `squall check` on the file itself, without a proof",
+            format!("{what} cannot represent the field `{}` of this history", field.escape_debug()),
+            "run `squall check` on the original file, without `--proof` or `--verify`",
         ))
     })
 }

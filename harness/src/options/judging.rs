@@ -24,28 +24,28 @@ use crate::parse::duration::parse_time_ms;
 /// How to judge.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct JudgeArgs {
-    /// Model that the history must obey [default: guessed from the names of its operations]
+    /// Data type that the history is checked against [default: inferred from the operation names]
     #[arg(long, value_name = "MODEL", value_parser = ModelParser)]
     pub(crate) model: Option<ModelChoice>,
 
-    /// Shell command of a program that is the model: it answers JSON lines with the initial state
-    /// and the next states of an operation (see below)
+    /// Shell command of a program that implements a custom model. The program receives JSON
+    /// requests and responds with the initial state and the possible states after each operation;
+    /// `--help` describes the protocol
     #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["model", "level", "init", "values", "proof", "verify"])]
     pub(crate) model_program: Option<String>,
 
-    /// How long the model program may take for one answer [default: 10s]
+    /// Time to wait for each response from the model program [default: 10s]
     #[arg(long, value_name = "TIME", requires = "model_program", value_parser = parse_time_ms)]
     model_timeout: Option<u64>,
 
-    /// Isolation level that the store promises to transactions, or to plain reads and writes: ser,
-    /// si, rr, rc, pl-2, ra, causal, prefix or pl-1, each also with `session-` or `strong-` before
-    /// it, or its long name
-    /// [default: what the history's header says]
+    /// Isolation level that the transactions (or plain reads and writes) must satisfy: ser, si, rr,
+    /// rc, pl-2, ra, causal, prefix or pl-1. Each can be prefixed with `session-` or `strong-`, and
+    /// full names are accepted too [default: the level in the history's header]
     #[arg(long, value_name = "LEVEL")]
     pub(crate) level: Option<Level>,
 
-    /// Limit for judging: a time, a size of memory, or both. What is not decided by then is
-    /// unknown
+    /// Time limit, memory limit, or both, for the checker. Keys that are undecided when a limit is
+    /// reached get the verdict unknown
     #[arg(long, value_name = "TIME,SIZE", default_value = Limits::USUAL, value_parser = Limits::parse)]
     budget: Limits,
 }
@@ -105,7 +105,7 @@ impl JudgeArgs {
             }
             Some(model) => Err(usage(
                 format!("`--level` cannot be used with `--model {}`", model.name()),
-                "leave out one of the two",
+                "remove one of the two options",
             )),
         }
     }
@@ -155,7 +155,8 @@ impl Deadline {
         let fired = self.fired.load(Ordering::Relaxed);
         fired.then(|| {
             format!(
-                "the time budget of {} ended before everything was decided; another machine may decide more (raise it with `--budget TIME`)",
+                "the checker reached its time budget of {} before it finished; raise the limit \
+                 with `--budget TIME`, or use a faster machine",
                 time(self.time_ms)
             )
         })
@@ -200,7 +201,8 @@ impl Limits {
         for part in text.split(',').map(str::trim) {
             let twice = || {
                 format!(
-                    "`{part}` repeats a part of the budget; write a time, a size, or both: 60s,2GiB"
+                    "`{part}` sets the same limit a second time; specify a time, a size, or one \
+                     of each, such as 60s,2GiB"
                 )
             };
             match parse_bytes(part) {
@@ -211,7 +213,7 @@ impl Limits {
                 }
                 None => {
                     let time = parse_time_ms(part).map_err(|error| {
-                        format!("`{part}` is not a time, nor a size such as 2GiB: {error}")
+                        format!("`{part}` is neither a time nor a size such as 2GiB: {error}")
                     })?;
                     if time_ms.replace(time).is_some() {
                         return Err(twice());
@@ -245,7 +247,8 @@ pub(crate) fn parse_bytes(text: &str) -> Option<Result<u64, String>> {
     let bytes = number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor));
     let wrong = || {
         format!(
-            "`{text}` is not a size between 1KiB and 1024GiB; write a whole number and a unit: 512MiB, 2GiB, 2GB"
+            "`{text}` is not a size between 1KiB and 1024GiB; use a whole number and a unit, such \
+             as 512MiB, 2GiB or 2GB"
         )
     };
     Some(bytes.filter(|bytes| (1 << 10..=1 << 40).contains(bytes)).ok_or_else(wrong))
@@ -271,7 +274,7 @@ mod tests {
     #[test]
     fn a_budget_that_cannot_be_says_what_is_wrong() {
         for (text, word) in [
-            ("", "is not a time, nor a size"),
+            ("", "is neither a time nor a size"),
             ("2GiB,1GiB", "repeats"),
             ("1s,2s", "repeats"),
             ("2TB", "is not a size"),
@@ -279,7 +282,7 @@ mod tests {
             ("-1GiB", "is not a size"),
             ("0B", "is not a size"),
             ("99999999999999999999GiB", "is not a size"),
-            ("1s,2GiB,", "is not a time, nor a size"),
+            ("1s,2GiB,", "is neither a time nor a size"),
         ] {
             let error = Limits::parse(text).unwrap_err();
             assert!(error.contains(word), "{text}: {error}");

@@ -42,22 +42,22 @@ use crate::systems::{SystemPlan, quorum, raft};
 /// Options that decide a plan.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct PlanArgs {
-    /// Store to test: one of `squall list systems`, or the path of a cluster file [default:
-    /// ./squall.toml if there is one, else quorum]
+    /// Store to test: the path of a cluster file, or a name from `squall list systems` [default:
+    /// ./squall.toml if it exists, otherwise quorum]
     #[arg(value_name = "SYSTEM")]
     system: Option<String>,
 
-    /// Seed for all random choices; if omitted, one is drawn and printed first
+    /// Seed for all random choices [default: a random seed, printed first]
     #[arg(long, value_name = "NUM")]
     pub(crate) seed: Option<u64>,
 
-    /// Length of the run, not counting start and final reads: 500ms, 15s, 2m [default: 15s; up to 60s
-    /// if the cluster file says that its store needs it]
+    /// Length of the run, excluding cluster start-up and the final reads: 500ms, 15s, 2m [default:
+    /// 15s, or up to 60s if the cluster file declares slow restarts or failovers]
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     time: Option<u64>,
 
-    /// Comma-separated fault kinds, or one of: a profile, `all`, `none`, `swarm` (a random subset
-    /// of all); see `squall list faults` [default: storm]
+    /// Faults to inject: a comma-separated list of fault kinds, the name of a fault profile, `all`,
+    /// `none`, or `swarm` (a random subset of all kinds); see `squall list faults` [default: storm]
     #[arg(long, value_name = "KINDS", help_heading = "Faults")]
     faults: Option<String>,
 
@@ -65,47 +65,49 @@ pub(crate) struct PlanArgs {
     #[arg(skip)]
     usual_faults: OnceLock<String>,
 
-    /// Time between fault starts: 2s, or a range 500ms..3s. Without this and `--fault-for` the
-    /// storm is cut into equal slots. A plan has at most 100000 faults
+    /// Time between the starts of consecutive faults: 2s, or a range such as 500ms..3s. Without
+    /// this option and `--fault-for`, the fault phase is divided into equal slots. A plan can have
+    /// at most 100000 faults
     #[arg(long, value_name = "TIMES", value_parser = parse_times_ms, help_heading = "Faults")]
     fault_every: Option<Times>,
 
-    /// Time that each fault lasts: 1s, or a range 300ms..2s
+    /// Duration of each fault: 1s, or a range such as 300ms..2s
     #[arg(long, value_name = "TIMES", value_parser = parse_times_ms, help_heading = "Faults")]
     fault_for: Option<Times>,
 
-    /// Severity of faults, from 0 (mildest) to 100 (hardest): 50, or a range 20..80
+    /// Severity of the faults, from 0 (mildest) to 100 (harshest): 50, or a range such as 20..80
     #[arg(long, value_name = "PERCENTS", value_parser = parse_percents, help_heading = "Faults")]
     fault_intensity: Option<Percents>,
 
-    /// For disk faults: when data counts as durable on a node's disk [default: what the system
-    /// relies on]
+    /// For disk faults: the file system rules that decide when data is durable [default: the rules
+    /// that the store relies on]
     #[arg(long, value_name = "RULES", value_enum, help_heading = "Faults")]
     disk_rules: Option<DiskRules>,
 
-    /// For disk faults with a cluster file: syncs all disks once after `setup`, so that a power
-    /// failure cannot take what the store wrote while it started
+    /// For disk faults with a cluster file: sync all disks once after the `setup` command, so that
+    /// a power failure cannot lose data that the store wrote during start-up
     #[arg(long, help_heading = "Faults")]
     flush_after_setup: bool,
 
-    /// Network back end: `kernel` (links degraded by netem or an emulation) or `switch` (user
-    /// space, supports every link fault) [default: the first that can run the plan here, in the
-    /// order kernel, switch, kernel with NFQUEUE]
+    /// Network back end: `kernel` degrades links with netem or an emulation of it; `switch` is a
+    /// user-space switch that supports every link fault [default: the first that can run the plan
+    /// on this machine, in the order kernel, switch, kernel with NFQUEUE]
     #[arg(long, value_name = "NAME", value_parser = parse_network, help_heading = "Network")]
     network: Option<NetworkKind>,
 
-    /// Captures all packets, one file per node: `pcap/n1.pcap` and so on in the run folder. Needs
-    /// the network `switch`
+    /// Capture all packets, in one file per node (`pcap/n1.pcap` and so on in the run directory).
+    /// Requires the `switch` network back end
     #[arg(long, help_heading = "Network")]
     pcap: bool,
 
-    /// Operations that clients send; see `squall list workloads` [default: mixed for quorum and raft,
-    /// unless another option counts or shapes operations; what a cluster file declares; else register]
+    /// Workload that the clients run; see `squall list workloads` [default: for a cluster file, the
+    /// workloads that it declares; for quorum and raft, mixed, unless an option such as `--clients`
+    /// or `--reads` changes the load; otherwise register]
     #[arg(long, value_name = "NAME", help_heading = "Clients")]
     workload: Option<String>,
 
-    /// Number of change feeds that are open beside the load [default: 3 with `--workload feed`,
-    /// else 0]
+    /// Number of change feeds (watches) to subscribe to while the workload runs [default: 3 with
+    /// `--workload feed`, otherwise 0]
     #[arg(long, value_name = "NUM", help_heading = "Clients", value_parser = clap::value_parser!(u32).range(..=i64::from(feeds::FEEDS_MAX)))]
     feeds: Option<u32>,
 
@@ -113,27 +115,27 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().clients, help_heading = "Clients")]
     clients: u32,
 
-    /// Clients that use the same key at once. Fewer find more: overlapping writes can hide a lost
-    /// one. At most 10, except for transactions
+    /// Number of clients that use the same key concurrently. Lower values find more bugs, because
+    /// overlapping writes can hide a lost write. At most 10, except for transactional workloads
     #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().clients_per_key, help_heading = "Clients")]
     clients_per_key: u32,
 
-    /// Operations per second, all clients together; 0 means that each client sends the next one as
-    /// soon as it gets an answer
+    /// Total operations per second across all clients; with 0, each client sends its next operation
+    /// as soon as it gets a response
     #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().rate, help_heading = "Clients")]
     rate: u32,
 
-    /// Keys that a group of clients uses at the same time
+    /// Number of keys that each group of clients (see `--clients-per-key`) uses at the same time
     #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().keys_at_once, help_heading = "Clients")]
     keys_at_once: u32,
 
-    /// Operations on a key before its clients move to a new one [default: 200; 30 with
+    /// Number of operations on a key before its clients move to a new key [default: 200; 30 with
     /// `--faults crash-points`]
     #[arg(long, value_name = "NUM", help_heading = "Clients")]
     ops_per_key: Option<u32>,
 
-    /// Number of keys per group of clients that stay for the whole storm. Damage that a fault does
-    /// shows on them, even seconds later
+    /// Number of keys per group of clients that stay in use for the whole fault phase. These keys
+    /// reveal data loss that only becomes visible seconds after a fault
     #[arg(long, value_name = "NUM", default_value_t = LASTING_KEYS_USUAL, help_heading = "Clients")]
     lasting_keys: u32,
 
@@ -141,33 +143,35 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "PERCENT", default_value_t = workloads::Options::default().reads_percent, help_heading = "Clients")]
     reads: u32,
 
-    /// register: percentage of changes that are compare-and-sets; the others are writes
+    /// register workload: percentage of updates that are compare-and-set operations instead of
+    /// plain writes
     #[arg(long, value_name = "PERCENT", default_value_t = 0, help_heading = "Clients")]
     cas: u32,
 
-    /// register: percentage of changes that are deletes; for quorum, and for client programs that know
-    /// `delete`
+    /// register workload: percentage of updates that are deletes. Supported by quorum, and by
+    /// client programs that implement `delete`
     #[arg(long, value_name = "PERCENT", default_value_t = 0, help_heading = "Clients")]
     deletes: u32,
 
     /// How a client retries an operation that did not succeed
-    #[arg(long, value_name = "HOW", value_enum, default_value_t = RetryArg::None, help_heading = "Clients")]
+    #[arg(long, value_name = "MODE", value_enum, default_value_t = RetryArg::None, help_heading = "Clients")]
     retry: RetryArg,
 
-    /// Time limit of one operation; after it the outcome counts as unknown
+    /// Timeout for each operation; an operation that times out is recorded with an unknown outcome
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_time_ms, help_heading = "Clients")]
     operation_timeout: u64,
 
     /// Which node a client sends its operations to [default: node; raft: follow]
-    #[arg(long, value_name = "WHOM", value_enum, help_heading = "Clients")]
+    #[arg(long, value_name = "POLICY", value_enum, help_heading = "Clients")]
     bind: Option<Bind>,
 
-    /// Number of cluster members [default: 5; raft, etcd: 3]
+    /// Number of nodes in the cluster [default: 5 for quorum; 3 for raft, etcd and cluster files]
     #[arg(long, value_name = "NUM", help_heading = "System")]
     nodes: Option<u32>,
 
-    /// raft, etcd: extra nodes that faults can add to the cluster. Numbered after the members,
-    /// started when first needed [default: as many as the schedule can use, up to 4]
+    /// raft, etcd: number of spare nodes that membership faults can add to the cluster. Spares are
+    /// numbered after the initial members and start when first needed [default: as many as the
+    /// fault schedule can use, up to 4]
     #[arg(long, value_name = "NUM", help_heading = "System", value_parser = clap::value_parser!(u32).range(..=i64::from(SPARES_MAX)))]
     spares: Option<u32>,
 
@@ -183,7 +187,7 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "NUM", help_heading = "System")]
     w: Option<u32>,
 
-    /// quorum: disables write-back: a read answers before the value that it saw is durable on a
+    /// quorum: disable write-back, so that a read returns before the value it read is durable on a
     /// quorum
     #[arg(long, help_heading = "System")]
     no_write_back: bool,
@@ -192,27 +196,27 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "SCHEME", value_enum, help_heading = "System")]
     versions: Option<quorum::Versions>,
 
-    /// quorum: shifts a node's wall clock by this many milliseconds; can be repeated
+    /// quorum: shift a node's wall clock by this many milliseconds; can be repeated
     #[arg(long, value_name = "NODE=MS", value_parser = parse_offset, help_heading = "System")]
     clock_offset: Vec<(String, i64)>,
 
     #[command(flatten)]
     extras: Extras,
 
-    /// raft: how reads are answered [default: read-index]
-    #[arg(long, value_name = "HOW", value_enum, help_heading = "System")]
+    /// raft: how reads are served [default: read-index]
+    #[arg(long, value_name = "MODE", value_enum, help_heading = "System")]
     read_mode: Option<raft::Reads>,
 
-    /// raft: number of log entries between two snapshots [default: 1000]
+    /// raft: number of log entries between snapshots [default: 1000]
     #[arg(long, value_name = "NUM", help_heading = "System")]
     snapshot_every: Option<u32>,
 
-    /// quorum, raft: enables a planted bug; see `squall list bugs`. Needs a build with the feature
-    /// `bugs`
+    /// quorum, raft: enable a planted bug; see `squall list bugs`. Requires a build with the Cargo
+    /// feature `bugs`
     #[arg(long, value_name = "ID", help_heading = "System")]
     bug: Option<Bug>,
 
-    /// etcd: sends serializable reads, which one member answers alone and which may be stale
+    /// etcd: use serializable reads, which a single member serves locally and which may be stale
     #[arg(long, help_heading = "System")]
     serializable: bool,
 
@@ -223,11 +227,12 @@ pub(crate) struct PlanArgs {
 /// [`Retry`], as it is typed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum RetryArg {
-    /// No retry: an operation happens at most once
+    /// Do not retry: an operation takes effect at most once
     None,
-    /// Retries as a new operation: it happens at least once
+    /// Retry as a new operation, so it may take effect more than once (at least once)
     Blind,
-    /// Retries with the same idempotency key: it happens exactly once, if the store has sessions
+    /// Retry with the same idempotency key: the operation takes effect exactly once if the store
+    /// supports client sessions
     Idempotent,
 }
 
@@ -244,10 +249,11 @@ impl From<RetryArg> for Retry {
 /// [`Rules`], as they are typed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum DiskRules {
-    /// File names after an fsync of their directory, data after an fsync of the file
+    /// A file's data is durable after an fsync of the file, and its name after an fsync of the
+    /// directory
     PosixStrict,
-    /// Like ext4: names are journalled in order, and data is durable before a rename over another
-    /// file
+    /// Like ext4: directory changes are journalled in order, and a file's data is made durable
+    /// before the file is renamed over another
     Ext4Ordered,
 }
 
@@ -377,7 +383,9 @@ pub(crate) fn read(path: &Path) -> Result<Plan> {
     let text = read_text(path, PLAN_BYTES_MAX).map_err(|error| refuse(&error, ""))?;
     if text.bytes().filter(|byte| b",:=[{".contains(byte)).count() > PLAN_ITEMS_MAX {
         return Err(refuse(
-            &format!("the file has more than {PLAN_ITEMS_MAX} fields and items"),
+            &format!(
+                "the plan is too large: it has more than {PLAN_ITEMS_MAX} fields and list items"
+            ),
             "",
         ));
     }
@@ -392,7 +400,7 @@ pub(crate) fn read(path: &Path) -> Result<Plan> {
             let (what, hint) = kind.describe(path);
             refuse(what, &hint)
         }
-        None => refuse(&error, "compare it with a plan that `squall plan` prints"),
+        None => refuse(&error, "run `squall plan` to see an example of a valid plan"),
     })
 }
 
@@ -404,8 +412,11 @@ pub(crate) fn with_cluster_file(mut plan: Plan, file: &Path) -> Result<Plan> {
     let SystemPlan::ClusterFile(then) = &plan.system else {
         let name = plan.system.name();
         return Err(usage(
-            format!("{}: this plan tests `{name}`, which has no cluster file", file.display()),
-            "leave out the file",
+            format!(
+                "{}: this plan tests `{name}`, which does not use a cluster file",
+                file.display()
+            ),
+            "remove the cluster file from the command line",
         ));
     };
     let flushes = then.cluster.usual.flush_after_setup;
@@ -446,13 +457,15 @@ pub(crate) fn say_doubts(plan: &Plan) {
     idle.for_each(|why| stdout::note(&why));
     if plan.retry() != plan.workload.options().retry {
         stdout::note(&format!(
-            "{} has no idempotency keys, so `--retry idempotent` is `blind` here: a write that is sent again is a new write",
+            "{} has no idempotency keys, so `--retry idempotent` behaves like `--retry blind`: a \
+             retried write counts as a new write",
             plan.system.name()
         ));
     }
     if let Some(without_ms) = without_majority_ms(plan) {
         stdout::note(&format!(
-            "for {without_ms} ms of the {} ms storm no majority of nodes is up and connected, so this run can prove little",
+            "no majority of nodes is up and connected for {without_ms} ms of the {} ms fault \
+             phase, so this run may be inconclusive",
             plan.timing.storm_ms
         ));
     }
@@ -487,7 +500,7 @@ impl PlanArgs {
             bind: self.bind.unwrap_or(usual_bind),
             timing,
         })
-        .map_err(|error| usage(error, "see `squall run --help`, \"Faults\""))?;
+        .map_err(|error| usage(error, "see the \"Faults\" section of `squall run --help`"))?;
         if let Some(profile) = profiles::Profile::named(self.faults()) {
             profile.pair(seed, &mut plan.schedule);
         }
@@ -501,7 +514,10 @@ impl PlanArgs {
                 it.cluster.usual.flush_after_setup |= self.flush_after_setup
             }
             _ if self.flush_after_setup => {
-                return Err(usage("--flush-after-setup needs a cluster file", "leave it out"));
+                return Err(usage(
+                    "--flush-after-setup needs a cluster file",
+                    "remove the option, or test a cluster file",
+                ));
             }
             _ => {}
         }
@@ -523,8 +539,12 @@ impl PlanArgs {
         match self.system.as_deref() {
             Some(file) if is_cluster_file(file) => with_cluster_file(plan, Path::new(file)),
             Some(system) => Err(usage(
-                format!("a plan says itself which system it tests, so leave out `{system}`"),
-                "beside a plan, only a cluster file may be named: the plan then runs with what it says now",
+                format!(
+                    "the plan already specifies the system to test; remove `{system}` from the \
+                     command line"
+                ),
+                "only a cluster file can be combined with `--plan`; the plan then runs with the \
+                 file's current contents",
             )),
             None => Ok(plan),
         }

@@ -13,9 +13,9 @@ use crate::systems::program::{Candidate, Program};
 /// The option, as each command takes it.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct ProgramArgs {
-    /// Program under test: what a cluster file calls `$PROGRAM`, its `image`, an `etcd`, or for quorum
-    /// and raft a `squall` of another build [default: what the file names, the installed `etcd`, this
-    /// program]
+    /// Program under test. For a cluster file, this replaces `$PROGRAM` or the container `image`;
+    /// for etcd, it is an `etcd` binary; for quorum and raft, another build of `squall` [default:
+    /// the program in the cluster file, the installed `etcd`, or this binary]
     #[arg(long, value_name = "PATH")]
     pub(crate) program: Option<PathBuf>,
 }
@@ -46,7 +46,9 @@ impl ProgramArgs {
         {
             let why = if why.is_empty() { why } else { format!(": {why}") };
             stdout::note(&format!(
-                "the image {} starts as root. If it goes on as another user, it fails here, as you have no other users{why}; `squall doctor` prints what to type",
+                "the image {} starts as root and will fail if it switches to another user, \
+                 because your account cannot map additional user IDs{why}; run `squall doctor` to \
+                 see how to fix this",
                 image.name
             ));
         }

@@ -14,13 +14,14 @@ use crate::systems::program::Program;
 /// The options, as each command takes them whose runs have them.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct UpgradeArgs {
-    /// Program that the nodes run at first. During the storm they restart one by one with the
-    /// program under test, and then back, each with its data
+    /// Test a rolling upgrade from this older program. The nodes start with it, and during the
+    /// fault phase restart one at a time with the program under test, keeping their data. They are
+    /// then rolled back if the store supports a downgrade
     #[arg(long, value_name = "PATH")]
     pub(crate) upgrade_from: Option<PathBuf>,
 
-    /// quorum, in a build with planted bugs: the new version writes values into a field that the old
-    /// one drops
+    /// quorum: enable a planted upgrade bug in which the new version writes values to a field that
+    /// the old version drops. Requires a build with the Cargo feature `bugs`
     #[arg(long, requires = "upgrade_from")]
     schema_bug: bool,
 }
@@ -34,12 +35,12 @@ impl UpgradeArgs {
     pub(crate) fn of(&self, system: &SystemPlan) -> Result<Option<Upgrade>> {
         let Some(path) = &self.upgrade_from else { return Ok(None) };
         if self.schema_bug && !matches!(system, SystemPlan::Quorum(_)) {
-            return Err(usage("`--schema-bug` is planted into the store `quorum` alone", ""));
+            return Err(usage("`--schema-bug` only applies to the `quorum` store", ""));
         }
         if self.schema_bug && !squall_node::bugs::COMPILED {
             return Err(usage(
                 "--schema-bug: this build has no planted bugs",
-                "make one that does by `cargo build --release --features bugs`",
+                "build Squall with `cargo build --release --features bugs`",
             ));
         }
         let from = Program::named(path, system).map_err(|error| {

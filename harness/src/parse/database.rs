@@ -21,11 +21,16 @@ pub(crate) fn hint(name: &str) -> String {
     let name = name.to_ascii_lowercase();
     let described = DESCRIBED.iter().find(|(_, names)| names.contains(&name.as_str()));
     if let Some((kind, _)) = described {
-        return format!("`squall init {kind}` writes a cluster file for it; run that file");
+        return format!(
+            "`squall init {kind}` creates a cluster file for this database; pass that file to \
+             `squall run`"
+        );
     }
-    let any = "a cluster file tests any other store: `squall init` writes one";
+    let any = "to test any other database, create a cluster file with `squall init`";
     if QUORUMS.contains(&name.as_str()) {
-        return format!("`quorum` has the settings N, R and W of such stores; {any}");
+        return format!(
+            "the built-in `quorum` store has the same N, R and W settings as this database; {any}"
+        );
     }
     any.into()
 }
@@ -37,7 +42,7 @@ mod tests {
     #[test]
     fn a_database_is_named_with_the_next_command() {
         assert!(hint("PostgreSQL").starts_with("`squall init postgres`"));
-        assert!(hint("cassandra").starts_with("`quorum` has the settings"));
-        assert!(hint("foundationdb").contains("`squall init` writes one"));
+        assert!(hint("cassandra").starts_with("the built-in `quorum` store has the same"));
+        assert!(hint("foundationdb").contains("create a cluster file with `squall init`"));
     }
 }

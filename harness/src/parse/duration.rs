@@ -9,13 +9,17 @@ pub(crate) fn parse_time_ms(text: &str) -> Result<u64, String> {
         "s" | "" => 1_000,
         "m" => 60_000,
         "h" => 3_600_000,
-        _ => return Err(format!("unknown time unit `{unit}`; write 500ms, 15s, 2m or 1h")),
+        _ => {
+            return Err(format!(
+                "unknown time unit `{unit}`; use a value such as 500ms, 15s, 2m or 1h"
+            ));
+        }
     };
-    let number: u64 = number
-        .parse()
-        .map_err(|_| String::from("write a whole number and a unit: 500ms, 15s, 2m or 1h"))?;
+    let number: u64 = number.parse().map_err(|_| {
+        String::from("expected a whole number and a unit, such as 500ms, 15s, 2m or 1h")
+    })?;
     number
         .checked_mul(factor)
         .filter(|ms| (1..=86_400_000).contains(ms))
-        .ok_or_else(|| String::from("write a time between 1ms and 24h"))
+        .ok_or_else(|| String::from("the time must be between 1ms and 24h"))
 }

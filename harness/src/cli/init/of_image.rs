@@ -15,7 +15,7 @@ pub(super) fn cluster_file(named: &str, out: &Path) -> Result<(String, String)> 
     let is_file = Path::new(named).exists();
     // A cluster file looks for files in its own folder.
     let source = if is_file && out != Path::new(".") {
-        let path = std::path::absolute(named).context("find the current folder")?;
+        let path = std::path::absolute(named).context("cannot determine the current directory")?;
         path.display().to_string()
     } else {
         named.to_owned()
@@ -39,12 +39,15 @@ fn text(source: &str, config: &Config) -> String {
         text.push('\n');
     };
     match &config.ports[..] {
-        [] => put("port  = 8080    # the image names none: correct it".into()),
+        [] => {
+            put("port  = 8080    # the image exposes no port: set the one that clients connect to"
+                .into())
+        }
         [port] => put(format!("port  = {port}")),
         [port, others @ ..] => {
             let others: Vec<String> = others.iter().map(u16::to_string).collect();
             put(format!(
-                "port  = {port}    # where clients ask; the image also names {}",
+                "port  = {port}    # the port that clients connect to; the image also exposes {}",
                 others.join(", ")
             ));
         }
@@ -54,23 +57,29 @@ fn text(source: &str, config: &Config) -> String {
     let user = if config.user.is_empty() { "root" } else { &config.user };
     put(String::new());
     if words.is_empty() {
-        put("# The image has no entry point. Say what a node runs:".into());
+        put("# The image has no entry point. Specify the command that starts a node:".into());
         put("run = \"PROGRAM --listen $IP --peers $PEERS\"".into());
     } else {
         let line = words.join(" ").replace(['\n', '\r'], " ");
-        put(format!("# As the user {user:?}, a node runs: {line}"));
-        put("# To tell the nodes of each other, write it here with $NODE, $IP or $PEERS:".into());
+        put(format!("# Each node runs this command as the user {user:?}: {line}"));
+        put("# To pass each node its name, address or peers, override the command using $NODE, \
+             $IP or $PEERS:"
+            .into());
         put(format!("# run = {}", quoted(&format!("{line} --peers $PEERS"))));
     }
     put(String::new());
     if config.volumes.is_empty() {
-        put("# The image names no folder for data. Faults of disks reach only what is named:"
+        put("# The image declares no volume. Disk faults only affect the directories listed in \
+             `data`:"
             .into());
         put("# data = [\"/var/lib/store\"]".into());
     } else {
         let volumes: Vec<String> =
             config.volumes.iter().map(|folder| folder.display().to_string()).collect();
-        put(format!("# Faults of disks reach {}; `data` names more folders.", volumes.join(", ")));
+        put(format!(
+            "# Disk faults affect {}; list any other data directories in `data`.",
+            volumes.join(", ")
+        ));
     }
     text + "\n[http]\nread  = \"GET /$KEY\"\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n"
 }
@@ -93,7 +102,7 @@ mod tests {
         let file = ClusterFile::from_toml(&written).expect("it can be read");
         assert_eq!((file.image.as_deref(), file.port), (Some("my\"store.tar"), 8080));
         assert!(
-            written.contains("also names 9090") && written.contains("reach /data"),
+            written.contains("also exposes 9090") && written.contains("affect /data"),
             "{written}"
         );
         let empty = ClusterFile::from_toml(&text("store:dev", &Config::default()));

@@ -53,7 +53,7 @@ impl Source {
                 let n_clients = parts.iter().filter(|part| !part.ends_with("watch.json")).count();
                 let clients = if n_clients == 1 { "client" } else { "clients" };
                 stdout::note(&format!(
-                    "judged the operations of {n_clients} {clients} as one history"
+                    "combined the operations of {n_clients} {clients} into one history"
                 ));
             }
             let bytes = joined(&parts)?;

@@ -41,7 +41,9 @@ pub(super) fn read_cluster_file(path: &Path, nodes: u32) -> Result<SystemPlan> {
         None => refuse(&error, "see docs/your-database.md"),
     })?;
     if let Some(name) = settings.cluster.fault.keys().find(|name| Profile::named(name).is_some()) {
-        let what = format!("`fault.{name}`: Squall has a profile of this name; use another");
+        let what = format!(
+            "`fault.{name}`: a built-in fault profile already has this name; choose another name"
+        );
         return Err(refuse(&what, ""));
     }
     Ok(SystemPlan::ClusterFile(Box::new(settings)))

@@ -31,7 +31,10 @@ impl PlanArgs {
     pub(crate) fn name_left_out(&self, plan: &Plan) {
         let kinds: Vec<&str> = self.left_out(plan).into_iter().map(|(kind, _)| kind).collect();
         if !kinds.is_empty() {
-            stdout::note(&format!("not injected: {}; `squall plan` says why", kinds.join(", ")));
+            stdout::note(&format!(
+                "faults not injected: {}; run `squall plan` to see why",
+                kinds.join(", ")
+            ));
         }
     }
 
@@ -54,7 +57,7 @@ impl PlanArgs {
     /// Says which faults of a profile, or of all, a plan leaves out.
     pub(crate) fn say_left_out(&self, plan: &Plan) {
         for (kind, why) in self.left_out(plan) {
-            stdout::note(&format!("left out fault {kind}: {why}"));
+            stdout::note(&format!("omitted the fault {kind}: {why}"));
         }
         let kinds = self.unnamed_kinds(&plan.system).into_iter().filter(|info| {
             let is_off = self.off_network(info, plan.site()).is_some();
@@ -63,7 +66,7 @@ impl PlanArgs {
         let kinds: Vec<&FaultInfo> = kinds.collect();
         if let Some(why) = kinds.first().and_then(|info| self.off_network(info, plan.site())) {
             let names: Vec<&str> = kinds.iter().map(|info| info.name).collect();
-            stdout::note(&format!("left out faults {}: {why}", names.join(", ")));
+            stdout::note(&format!("omitted the faults {}: {why}", names.join(", ")));
         }
         self.say_without_room(plan);
     }
@@ -83,7 +86,8 @@ impl PlanArgs {
             .collect();
         if !absent.is_empty() {
             stdout::note(&format!(
-                "a storm of {} ms is too short for all faults; left out {}; use a longer --time, or another seed for other faults",
+                "a fault phase of {} ms is too short for all faults; omitted {}; use a longer \
+                 --time, or another seed to get a different selection",
                 plan.timing.storm_ms,
                 absent.join(", ")
             ));
@@ -138,7 +142,11 @@ impl PlanArgs {
         let is_stretched = plan.system.settings().rhythm().is_some()
             && self.time.is_none()
             && total_ms > Timing::default().total_ms();
-        let why = if is_stretched { " to fit `returns` and `takes_over`" } else { "" };
+        let why = if is_stretched {
+            ", extended to fit the restart and failover times (`returns`, `takes_over`)"
+        } else {
+            ""
+        };
         stdout::note(&format!(
             "expected duration: {} s of load{why}; at most {} s if the store is slow",
             seconds(total_ms),
@@ -154,13 +162,14 @@ impl PlanArgs {
         let remedy = match (&self.fault_for, self.time) {
             _ if n_short == 0 => return,
             (Some(_), _) => "use a longer `--fault-for`",
-            (None, Some(_)) => "use a longer `--time`, or leave it out",
+            (None, Some(_)) => "use a longer `--time`, or remove that option",
             // A profile may have short faults on purpose.
             (None, None) if n_short < n_all => return,
             (None, None) => "use a longer `--fault-for`, or other `--faults`",
         };
         stdout::note(&format!(
-            "warning: {n_short} of {n_all} faults are shorter than a takeover (`takes_over` is {} ms), so they may cause no failover; {remedy}",
+            "warning: {n_short} of {n_all} faults are shorter than the store's failover time \
+             (`takes_over` is {} ms), so they may not trigger a failover; {remedy}",
             rhythm.takes_over_ms
         ));
     }
@@ -181,7 +190,11 @@ impl PlanArgs {
                 let leads = system.capabilities().contains(&Capability::Leader);
                 if profile.aim == Aim::Leader && !leads {
                     return Err(usage(
-                        format!("--faults {name}: {} has no leader to aim at", system.name()),
+                        format!(
+                            "--faults {name}: this profile targets the leader, but {} has no \
+                             leader",
+                            system.name()
+                        ),
                         "",
                     ));
                 }
@@ -215,11 +228,9 @@ impl PlanArgs {
             || self.fault_intensity.is_some();
         if recipe.aim == Aim::Combined && is_tuned {
             return Err(usage(
-                format!(
-                    "--faults {}: these faults have their own times and strengths",
-                    self.faults()
-                ),
-                "leave out --fault-every, --fault-for and --fault-intensity, or change them in a plan",
+                format!("--faults {}: this profile has fixed timing and intensity", self.faults()),
+                "remove --fault-every, --fault-for and --fault-intensity, or edit the faults in a \
+                 plan file",
             ));
         }
         if let Some(Times(every_ms)) = &self.fault_every {
@@ -252,8 +263,10 @@ fn named_kinds(list: &str, system: &SystemPlan, site: Site<'_>) -> Result<Vec<St
     for name in list.split(',').map(str::trim) {
         if let Some(what) = stands_alone(name) {
             return Err(usage(
-                format!("--faults {list}: `{name}` is {what}, and cannot be combined"),
-                "use it alone, or list the kinds one by one; see `squall list faults`",
+                format!(
+                    "--faults {list}: `{name}` is {what}, and cannot be combined with other faults"
+                ),
+                "use it alone, or list individual fault kinds; see `squall list faults`",
             ));
         }
         let info = fault_info(name).map_err(|error| {
@@ -276,9 +289,9 @@ fn named_kinds(list: &str, system: &SystemPlan, site: Site<'_>) -> Result<Vec<St
 /// What a word is that means several kinds of faults, or none, if it is one.
 fn stands_alone(word: &str) -> Option<String> {
     match (word, Profile::named(word)) {
-        ("all", _) => Some("every kind".into()),
-        ("swarm", _) => Some("a random subset of all kinds".into()),
-        ("none", _) => Some("no kind".into()),
+        ("all", _) => Some("the set of all fault kinds".into()),
+        ("swarm", _) => Some("a random subset of all fault kinds".into()),
+        ("none", _) => Some("the empty set of faults".into()),
         (_, Some(profile)) => Some(format!("a profile ({})", profile.kinds.join(", "))),
         _ => None,
     }

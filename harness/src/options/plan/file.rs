@@ -43,11 +43,14 @@ fn not_utf8(bytes: &[u8], valid_up_to: usize) -> String {
         _ => {
             let valid = String::from_utf8_lossy(&bytes[..valid_up_to]);
             let line = valid.matches('\n').count() + 1;
-            return format!("line {line}: a character is not UTF-8; save the file as UTF-8");
+            return format!("line {line}: invalid UTF-8; save the file as UTF-8");
         }
     };
     let (name, _) = encoding.split_at("UTF-16".len());
-    format!("this is {name}; save it as UTF-8, or convert it with `iconv -f {encoding} -t UTF-8`")
+    format!(
+        "this file is encoded as {name}; save it as UTF-8, or convert it with `iconv -f \
+         {encoding} -t UTF-8`"
+    )
 }
 
 #[cfg(test)]
@@ -81,15 +84,15 @@ mod tests {
         for (bytes, words) in [
             (
                 wide(u16::to_le_bytes, "\u{feff}{}"),
-                "this is UTF-16; save it as UTF-8, or convert it with `iconv -f UTF-16LE",
+                "this file is encoded as UTF-16; save it as UTF-8, or convert it with `iconv -f UTF-16LE",
             ),
             (wide(u16::to_be_bytes, "\u{feff}{}"), "iconv -f UTF-16BE"),
             (wide(u16::to_le_bytes, "{\"seed\": 7}"), "iconv -f UTF-16LE"),
             (wide(u16::to_be_bytes, "seed = 7"), "iconv -f UTF-16BE"),
-            (b"\xff\xfe\0\0{\0\0\0".to_vec(), "this is UTF-32"),
+            (b"\xff\xfe\0\0{\0\0\0".to_vec(), "this file is encoded as UTF-32"),
             (b"\x1f\x8b\x08\0\0".to_vec(), "gzip"),
-            (b"seed = 7\n# na\xefve\n".to_vec(), "line 2: a character is not UTF-8"),
-            (b"seed = 7\n\0\n".to_vec(), "line 2: a character is not UTF-8"),
+            (b"seed = 7\n# na\xefve\n".to_vec(), "line 2: invalid UTF-8"),
+            (b"seed = 7\n\0\n".to_vec(), "line 2: invalid UTF-8"),
             (vec![b'#'; 41], "the file is longer than 40 bytes"),
         ] {
             let error = read(&bytes).expect_err("it is no text in UTF-8");

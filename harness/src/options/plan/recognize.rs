@@ -65,25 +65,37 @@ impl Kind {
     pub(super) fn describe(self, path: &Path) -> (&'static str, String) {
         let path = path.display();
         match self {
-            Kind::Empty => ("the file is empty", "`squall plan --toml` prints a plan to start from".into()),
+            Kind::Empty => {
+                ("the file is empty", "`squall plan --toml` prints a plan to start from".into())
+            }
             Kind::Plan => ("this is a plan", format!("run it with `squall run --plan {path}`")),
             Kind::Topology => (
                 "this is a topology, not a plan",
-                format!("draw a plan for it with `squall plan --topology {path}`, or put it into a plan as the table `[topology]`"),
+                format!(
+                    "generate a plan for it with `squall plan --topology {path}`, or add it to a \
+                     plan as the `[topology]` table"
+                ),
             ),
-            Kind::History => ("this is a history", format!("judge it with `squall check {path}`")),
-            Kind::Verdict => ("this is the verdict of a run", "the plan of the run is `plan.json` in the same folder".into()),
+            Kind::History => ("this is a history", format!("check it with `squall check {path}`")),
+            Kind::Verdict => (
+                "this is the verdict of a run",
+                "the plan of the run is `plan.json` in the same directory".into(),
+            ),
             Kind::Resolved => (
-                "this is a resolved.json, which records how a plan ran here; it is not a plan",
-                "in the same folder, `replay.json` repeats these faults on the same nodes, and `plan.json` is the original plan".into(),
+                "this is a resolved.json, which records how a plan was executed; it is not a plan",
+                "use a file from the same directory: `replay.json` repeats these faults on the \
+                 same nodes, and `plan.json` is the original plan"
+                    .into(),
             ),
             Kind::Doctor => (
-                "this is a report of `squall doctor`",
-                "the plan of the run is `plan.json` in the same folder".into(),
+                "this is a report from `squall doctor`",
+                "the plan of the run is `plan.json` in the same directory".into(),
             ),
             Kind::Schema => (
                 "this is the JSON schema of plans, not a plan",
-                "`squall plan` prints a plan; editors find this schema through its field `\"$schema\"`".into(),
+                "run `squall plan` to generate a plan; editors find this schema through the \
+                 plan's `\"$schema\"` field"
+                    .into(),
             ),
         }
     }

@@ -84,7 +84,8 @@ impl PlanArgs {
         };
         system.validate().map_err(|error| usage(error, ""))?;
         if system.settings().is_elsewhere() && self.nodes.is_some_and(|n| n != system.nodes()) {
-            let what = "--nodes: the cluster file lists the nodes of a cluster that runs already";
+            let what = "--nodes cannot change the size of a running cluster, whose nodes are listed in \
+                 the cluster file";
             return Err(usage(what, ""));
         }
         Ok(system)
@@ -120,8 +121,8 @@ impl PlanArgs {
     fn refuse(&self, system: &str, flags: &[(&str, bool)]) -> Result<()> {
         match flags.iter().find(|(_, given)| *given) {
             Some((flag, _)) => Err(usage(
-                format!("{flag} is not a setting of {system}"),
-                "see `squall run --help`, \"System\"",
+                format!("{flag} does not apply to {system}"),
+                "see the \"System\" section of `squall run --help`",
             )),
             None => Ok(()),
         }

@@ -19,37 +19,37 @@ use crate::plan::Overlay;
 /// The options.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct TopologyArgs {
-    /// Racks, zones and regions of the nodes. 3x2: three racks of two nodes. 2x3x2: two zones of
-    /// such racks. 2x2x3x2: two regions of such zones. Or a file with the table `[topology]` of a
-    /// plan: NAME.toml, NAME.json
+    /// Layout of the nodes in racks, zones and regions. `3x2` is three racks of two nodes each,
+    /// `2x3x2` is two zones with that layout, and `2x2x3x2` is two regions of two such zones. Also
+    /// accepts a .toml or .json file that contains a plan's `[topology]` table
     #[arg(long, value_name = "SHAPE", help_heading = "Topology")]
     topology: Option<String>,
 
-    /// Network that is divided into one subnet per rack [default: 10.77.0.0/16]
-    #[arg(long, value_name = "NETWORK", requires = "topology", help_heading = "Topology")]
+    /// IP address range to divide into one subnet per rack [default: 10.77.0.0/16]
+    #[arg(long, value_name = "CIDR", requires = "topology", help_heading = "Topology")]
     cidr: Option<Cidr>,
 
-    /// Number of spine switches between the racks' leaf switches [default: 2]
+    /// Number of spine switches that connect the racks' leaf switches [default: 2]
     #[arg(long, value_name = "NUM", requires = "topology", help_heading = "Topology")]
     spines: Option<u32>,
 
-    /// One-way latency between the racks of a zone, the zones of a region, and regions:
-    /// racks=500us,zones=2ms,regions=40ms. Needs the network `switch`
+    /// One-way latency between racks in a zone, between zones in a region, and between regions:
+    /// racks=500us,zones=2ms,regions=40ms. Requires the `switch` network back end
     #[arg(long, value_name = "TIMES", requires = "topology", value_parser = parse_latency, help_heading = "Topology")]
     latency: Option<Latency>,
 
-    /// quorum: puts replicas of a key into different racks, zones or regions where possible;
-    /// `domain` takes the largest of these that there is more than one of [default: ring]
-    #[arg(long, value_name = "WHERE", value_enum, help_heading = "Topology")]
+    /// quorum: how to spread the replicas of a key over racks, zones or regions, where possible
+    /// [default: ring]
+    #[arg(long, value_name = "POLICY", value_enum, help_heading = "Topology")]
     placement: Option<Placement>,
 
-    /// Puts a load balancer in front of the nodes. Clients connect to one address, and NAT spreads
-    /// their connections. Needs the network `kernel`
+    /// Put a load balancer in front of the nodes: clients connect to one address, and NAT
+    /// distributes their connections. Requires the `kernel` network back end
     #[arg(long, help_heading = "Network")]
     pub(super) lb: bool,
 
-    /// Connects nodes and clients through an overlay on the network `kernel`, with packets of at
-    /// most 1450 bytes
+    /// Connect nodes and clients through an overlay network with an MTU of 1450 bytes. Requires the
+    /// `kernel` network back end
     #[arg(long, value_name = "KIND", value_enum, help_heading = "Network")]
     pub(super) overlay: Option<Overlay>,
 }
@@ -69,7 +69,8 @@ enum Placement {
     Zone,
     /// In different regions
     Region,
-    /// In different regions, else zones, else racks: the largest that there is more than one of
+    /// In different regions if there are several, otherwise in different zones, otherwise in
+    /// different racks
     Domain,
 }
 
@@ -84,7 +85,10 @@ impl TopologyArgs {
     pub(super) fn open(&self) -> Result<Option<Topology>> {
         let Some(text) = &self.topology else { return Ok(None) };
         let refuse = |error: String| {
-            usage(format!("--topology {text}: {error}"), "see `squall run --help`, \"Topology\"")
+            usage(
+                format!("--topology {text}: {error}"),
+                "see the \"Topology\" section of `squall run --help`",
+            )
         };
         let read = if is_file(text) {
             read_table(Path::new(text))
@@ -117,7 +121,7 @@ impl TopologyArgs {
         match typed {
             Some(typed) if typed != n_nodes => Err(usage(
                 format!("--nodes {typed}: the topology has {n_nodes} nodes"),
-                "leave out `--nodes`; the topology sets the number of nodes",
+                "remove `--nodes`; the topology sets the number of nodes",
             )),
             _ => Ok(n_nodes),
         }
@@ -139,8 +143,8 @@ impl TopologyArgs {
         }
         let Some(topology) = topology else {
             return Err(usage(
-                "--placement: the cluster has no failure domains",
-                "add them with `--topology 3x2`",
+                "--placement: the cluster has no failure domains (racks, zones or regions)",
+                "define them with `--topology`, such as `--topology 3x2`",
             ));
         };
         let tier = match wanted {
@@ -194,14 +198,17 @@ fn parse_latency(text: &str) -> Result<Latency, String> {
     for part in text.split(',') {
         let (tier, time) = part.split_once('=').ok_or_else(|| {
             format!(
-                "`{part}` has no time; write racks=500us,zones=2ms,regions=40ms, or some of them"
+                "`{part}` has no latency value; expected one or more of \
+                 racks=500us,zones=2ms,regions=40ms"
             )
         })?;
         let field = match tier.trim() {
             "racks" => &mut latency.racks,
             "zones" => &mut latency.zones,
             "regions" => &mut latency.regions,
-            other => return Err(format!("unknown tier `{other}`; write racks, zones or regions")),
+            other => {
+                return Err(format!("unknown tier `{other}`; expected racks, zones or regions"));
+            }
         };
         if *field > 0 {
             return Err(format!("`{}` is given twice", tier.trim()));
@@ -218,10 +225,11 @@ fn parse_time_us(text: &str) -> Result<u64, String> {
         "us" => 1,
         "ms" => 1_000,
         "s" => 1_000_000,
-        _ => return Err(format!("`{text}` is not a time; write 500us, 2ms or 1s")),
+        _ => return Err(format!("`{text}` is not a time; use a value such as 500us, 2ms or 1s")),
     };
-    let number: u64 =
-        number.parse().map_err(|_| format!("`{text}` is not a time; write 500us, 2ms or 1s"))?;
+    let number: u64 = number
+        .parse()
+        .map_err(|_| format!("`{text}` is not a time; use a value such as 500us, 2ms or 1s"))?;
     let us = number.checked_mul(factor).filter(|us| (1..=10_000_000).contains(us));
     us.ok_or_else(|| format!("`{text}` is not between 1us and 10s"))
 }

@@ -34,7 +34,7 @@ fn parse_range<T: PartialOrd + Copy>(
     let (least, most) = text.split_once("..").unwrap_or((text, text));
     let (least, most) = (parse(least)?, parse(most)?);
     if least > most {
-        return Err("write the smaller value first".into());
+        return Err("a range must start with the smaller value".into());
     }
     Ok(least..=most)
 }
@@ -44,7 +44,7 @@ pub(super) fn parse_network(text: &str) -> Result<NetworkKind, String> {
 }
 
 pub(super) fn parse_offset(text: &str) -> Result<(String, i64), String> {
-    let (node, offset) = text.split_once('=').ok_or("write it as NODE=MS: n2=500")?;
+    let (node, offset) = text.split_once('=').ok_or("expected NODE=MS, such as n2=500")?;
     let offset =
         offset.parse().map_err(|_| format!("`{offset}` is not a number of milliseconds"))?;
     Ok((node.to_owned(), offset))

@@ -33,7 +33,8 @@ impl PlanArgs {
         if name == MIXED {
             if system.settings().is_elsewhere() {
                 return Err(usage(
-                    "--workload mixed: a cluster that runs already is asked for one kind of work at a time",
+                    "--workload mixed: a running cluster can only be tested with one workload at \
+                     a time",
                     "",
                 ));
             }
@@ -54,7 +55,8 @@ impl PlanArgs {
         };
         if rate != self.rate && self.rate != Options::default().rate {
             stdout::note(&format!(
-                "the cluster is asked {rate} times a second; `rate` in its file allows more"
+                "limiting the load to {rate} operations per second; raise `rate` in the cluster \
+                 file to allow more"
             ));
         }
         Options {
