@@ -29,10 +29,41 @@ pub(crate) struct Trials {
     words: Vec<OsString>,
     /// Whether no process is started: all runs are simulated.
     simulated: bool,
-    /// The group of failures ([`group`]) that counts as a hit.
-    wanted: String,
+    wanted: Wanted,
     /// Runs so far.
     pub(crate) runs: u32,
+}
+
+/// The group of failures ([`group`]) that counts as a hit.
+struct Wanted {
+    name: String,
+    /// Whether a run has reported exactly this name. Until then the name may be in the wording of an
+    /// earlier release, and only its [`group::identity`] can be compared.
+    is_current: bool,
+}
+
+impl Wanted {
+    fn matches(&self, name: &str) -> bool {
+        name == self.name
+            || (!self.is_current && group::identity(name) == group::identity(&self.name))
+    }
+
+    /// Classifies a run by the verdict that it left.
+    fn classify(&mut self, left: Option<&Left>, system: &str) -> Seen {
+        let Some(left) = left else { return Seen::Nothing };
+        let groups = left.violations().map(|it| group::name(system, &it.rule, &it.message));
+        let groups: Vec<String> = groups.collect();
+        self.is_current |= groups.contains(&self.name);
+        if groups.iter().any(|group| self.matches(group)) {
+            return Seen::Hit;
+        }
+        let root = group::of(system, left).map(|(group, _)| group);
+        match (root, left.verdict) {
+            (Some(other), _) => Seen::Other(other),
+            (None, Verdict::Valid) => Seen::Clean,
+            (None, _) => Seen::Nothing,
+        }
+    }
 }
 
 /// What a run showed.
@@ -64,6 +95,7 @@ impl Trials {
     /// If signals cannot be read.
     pub(crate) fn new(out: &Path, words: Vec<OsString>, wanted: String) -> Result<Trials> {
         let out = out.join("running");
+        let wanted = Wanted { name: wanted, is_current: false };
         Ok(Trials { pool: Pool::new()?, out, words, simulated: false, wanted, runs: 0 })
     }
 
@@ -127,11 +159,10 @@ impl Trials {
             return Ok(None);
         }
         let seeds = (0..).map(|place| derived_seed(plan.seed, u64::from(self.runs) + place));
-        let wanted = &self.wanted;
-        let trials = thread::scope(|scope| {
+        let ended: Vec<Simulated> = thread::scope(|scope| {
             let start = |(out, seed): (&PathBuf, u64)| {
                 let (out, plan) = (out.clone(), plan.with_seed(seed));
-                scope.spawn(move || simulate(&out, &plan, wanted))
+                scope.spawn(move || simulate(&out, &plan))
             };
             let runs: Vec<_> = outs.iter().zip(seeds).map(start).collect();
             let ended =
@@ -139,14 +170,18 @@ impl Trials {
             ended.collect::<Result<_>>()
         })?;
         self.runs += u32::try_from(outs.len()).unwrap_or(u32::MAX);
-        Ok(Some(trials))
+        let trials = ended.into_iter().map(|(left, folder, last_words)| {
+            let seen = self.wanted.classify(left.as_ref(), plan.system.name());
+            Trial { seen, folder, last_words }
+        });
+        Ok(Some(trials.collect()))
     }
 
-    fn read(&self, out: &Path, plan: &Plan) -> Trial {
+    fn read(&mut self, out: &Path, plan: &Plan) -> Trial {
         let run = results::open(Path::new(LATEST), out).ok();
         let folder = run.and_then(|run| run.folder().cloned());
         let left = folder.as_ref().and_then(Left::in_folder);
-        let seen = seen(left.as_ref(), plan.system.name(), &self.wanted);
+        let seen = self.wanted.classify(left.as_ref(), plan.system.name());
         Trial { seen, folder, last_words: last_words(out) }
     }
 
@@ -156,33 +191,18 @@ impl Trials {
     }
 }
 
+/// The verdict of a simulated run, its folder, and the error that it ended with.
+type Simulated = (Option<Left>, Option<RunFolder>, String);
+
 /// Simulates a run; one with a violation gets a folder, like a real one.
-fn simulate(out: &Path, plan: &Plan, wanted: &str) -> Result<Trial> {
-    let system = plan.system.name();
+fn simulate(out: &Path, plan: &Plan) -> Result<Simulated> {
     let (left, last_words) = match explore::leaves(plan) {
         Ok(left) => (Some(left), String::new()),
         Err(why) => (None, why),
     };
-    let seen = seen(left.as_ref(), system, wanted);
-    let has_failed = matches!(seen, Seen::Hit | Seen::Other(_));
+    let has_failed = left.as_ref().is_some_and(|left| left.root().is_some());
     let folder = has_failed.then(|| judging::of_simulated(out, plan)).transpose()?;
-    Ok(Trial { seen, folder, last_words })
-}
-
-/// What a run showed, by what it left.
-fn seen(left: Option<&Left>, system: &str, wanted: &str) -> Seen {
-    let Some(left) = left else { return Seen::Nothing };
-    let groups = left.violations().map(|it| group::name(system, &it.rule, &it.message));
-    let groups: Vec<String> = groups.collect();
-    if groups.iter().any(|group| group == wanted) {
-        return Seen::Hit;
-    }
-    let root = group::of(system, left).map(|(group, _)| group);
-    match (root, left.verdict) {
-        (Some(other), _) => Seen::Other(other),
-        (None, Verdict::Valid) => Seen::Clean,
-        (None, _) => Seen::Nothing,
-    }
+    Ok((left, folder, last_words))
 }
 
 #[cfg(test)]
@@ -190,31 +210,46 @@ mod tests {
     use super::*;
     use crate::results::left::Finding;
 
+    fn left(verdict: Verdict, rule: &str, message: &str) -> Left {
+        let finding = Finding {
+            rule: rule.into(),
+            verdict,
+            class: None,
+            message: message.into(),
+            evidence: Vec::new(),
+            neighbourhood: None,
+        };
+        Left { verdict, findings: vec![finding], broke_ns: None }
+    }
+
     #[test]
     fn a_hit_breaks_the_same_rule_in_the_same_words() {
-        let left = |verdict, rule: &str, message: &str| {
-            let (rule, message) = (rule.to_owned(), message.to_owned());
-            Left {
-                verdict,
-                findings: vec![Finding {
-                    rule,
-                    verdict,
-                    class: None,
-                    message,
-                    evidence: Vec::new(),
-                    neighbourhood: None,
-                }],
-                broke_ns: None,
-            }
-        };
-        let wanted = group::name("raft", "trace T8", "n1 committed entry 31 of term 7");
-        let seen = |left: &Left| seen(Some(left), "raft", &wanted);
+        let name = group::name("raft", "trace T8", "n1 committed entry 31 of term 7");
+        let mut wanted = Wanted { name, is_current: false };
+        let mut seen = |left: &Left| wanted.classify(Some(left), "raft");
         let again = left(Verdict::Invalid, "trace T8", "n2 committed entry 4 of term 12");
         assert_eq!(seen(&again), Seen::Hit);
         let other = left(Verdict::Invalid, "trace T8", "n2 lost entry 4");
         assert_eq!(seen(&other), Seen::Other("raft: trace T8: n# lost entry #".into()));
         assert_eq!(seen(&left(Verdict::Valid, "linearizability", "all hold")), Seen::Clean);
         assert_eq!(seen(&left(Verdict::Vacuous, "vacuity", "nothing")), Seen::Nothing);
-        assert_eq!(super::seen(None, "raft", &wanted), Seen::Nothing);
+        assert_eq!(wanted.classify(None, "raft"), Seen::Nothing);
+    }
+
+    #[test]
+    fn a_violation_stored_in_an_earlier_wording_is_reproduced_in_the_current_one() {
+        let stored = r#"{"verdict":"invalid","findings":[{"rule":"crash","verdict":"invalid",
+            "message":"node n2 ended by itself at 1.500 s: signal 6 (SIGABRT)"}]}"#;
+        let stored: Left = crate::codec::from_json(stored).unwrap();
+        let (name, _) = group::of("raft", &stored).unwrap();
+        let mut wanted = Wanted { name, is_current: false };
+        let mut is_hit = |rule, message| {
+            wanted.classify(Some(&left(Verdict::Invalid, rule, message)), "raft") == Seen::Hit
+        };
+        for _ in 0..2 {
+            assert!(is_hit("crash", "node n1 exited unexpectedly at 0.2 s: signal 6 (SIGABRT)"));
+            assert!(!is_hit("crash", "node n1 exited unexpectedly at 0.2 s: signal 11 (SIGSEGV)"));
+            assert!(!is_hit("linearizability", "key `k0` is not linearizable"));
+        }
     }
 }

@@ -115,7 +115,10 @@ impl Judged {
         if to_go > 0 {
             let failures = plural(self.not_seen.len() as u64, "known failure");
             let runs = plural(to_go.into(), "clean run");
-            self.reason = Some(format!("{failures}, not seen tonight, {runs} to go"));
+            self.reason = Some(format!(
+                "{failures} did not recur in this campaign; another {runs} must pass to confirm a \
+                 fix"
+            ));
             self.verdict = self.verdict.max(Verdict::Unknown);
         }
         self
@@ -147,7 +150,7 @@ impl Judged {
         if let Some(first) = places.first() {
             let others = places.len() - 1;
             let more = if others > 0 { format!(", and {others} more") } else { String::new() };
-            self.reason = Some(format!("{first}{more} cannot be read"));
+            self.reason = Some(format!("cannot read {first}{more}"));
             self.verdict = self.verdict.max(Verdict::Unknown);
         }
         self
@@ -225,7 +228,7 @@ fn reason(
 ) -> Option<String> {
     if !missing.is_empty() {
         let shards: Vec<String> = missing.iter().map(ToString::to_string).collect();
-        return Some(format!("these shards are missing or not complete: {}", shards.join(", ")));
+        return Some(format!("these shards are missing or incomplete: {}", shards.join(", ")));
     }
     // Simulated runs are many, and must not hide that real ones prove nothing.
     let of = |simulated: bool| {
@@ -237,15 +240,17 @@ fn reason(
     if tiers.iter().all(|(undecided, all)| undecided == all) {
         let most = undecided_by_reason.iter().max_by_key(|(_, runs)| **runs);
         let why = most.map(|(why, _)| format!(": {why}")).unwrap_or_default();
-        return Some(format!("no run proved anything{why}"));
+        return Some(format!("all runs were inconclusive{why}"));
     }
     if canary.is_none() {
-        return Some("the canary, a setting known to be wrong, was not found".into());
+        return Some(
+            "the campaign did not detect the canary (a deliberately broken configuration)".into(),
+        );
     }
     let is_too_much =
         |(undecided, all): &&(usize, usize)| undecided * 100 > all * UNDECIDED_PERCENT_MAX;
     let (undecided, all) = tiers.iter().find(is_too_much)?;
-    Some(format!("{undecided} of {all} runs proved nothing"))
+    Some(format!("{undecided} of {all} runs were inconclusive"))
 }
 
 #[cfg(test)]
@@ -289,17 +294,21 @@ mod tests {
         let good = [record(0, Verdict::Valid), canary(Verdict::Invalid)];
         let known = |name: &str, clean| Known {
             name: name.into(),
-            message: String::new(),
             hits: 1,
             runs: 5,
             clean,
+            ..Known::default()
         };
         let with = |runs: &[Record], clean| {
             judged(runs).with_known(vec![known("raft: rule", clean)], runs.iter())
         };
         let night = with(&good, 0);
         assert_eq!(night.verdict, Verdict::Unknown);
-        assert_eq!(night.reason.unwrap(), "1 known failure, not seen tonight, 82 clean runs to go");
+        assert_eq!(
+            night.reason.unwrap(),
+            "1 known failure did not recur in this campaign; another 82 clean runs must pass to \
+             confirm a fix"
+        );
         assert_eq!(with(&good, 81).not_seen[0].to_go, 1);
         assert_eq!(with(&good, 82).verdict, Verdict::Valid, "it is settled");
         let hash = crate::results::coverage::name("raft: rule");
@@ -328,7 +337,7 @@ mod tests {
         assert_eq!(judged(&good).with_damaged(&[]).verdict, Verdict::Valid);
         let unknown = judged(&good).with_damaged(&place);
         assert_eq!(unknown.verdict, Verdict::Unknown);
-        assert_eq!(unknown.reason.unwrap(), "part-0/runs.jsonl, line 7 cannot be read");
+        assert_eq!(unknown.reason.unwrap(), "cannot read part-0/runs.jsonl, line 7");
         assert_eq!(judged(&bad).with_damaged(&place).verdict, Verdict::Invalid);
     }
 

@@ -28,7 +28,7 @@ const LIST: &str = "known.jsonl";
 const RATE_MIN: f64 = 0.01;
 
 /// A failure that some night found.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Known {
     /// Its group.
     pub(crate) name: String,
@@ -39,11 +39,14 @@ pub(crate) struct Known {
     pub(crate) runs: u32,
     /// Clean runs of its plan since then.
     pub(crate) clean: u32,
+    /// Hashes of the other names that this failure has had. Its plan files may carry any of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) aliases: Vec<String>,
 }
 
 impl Known {
     fn new(name: &str, message: &str) -> Known {
-        Known { name: name.into(), message: message.into(), hits: 0, runs: 0, clean: 0 }
+        Known { name: name.into(), message: message.into(), ..Known::default() }
     }
 
     /// Clean runs, one after another, that refute the rate at which it came.
@@ -78,7 +81,32 @@ impl Known {
     pub(super) fn owns(&self, plan: &Path) -> bool {
         let file = plan.file_name().unwrap_or_default().to_string_lossy();
         let hash = file.strip_prefix("failed-").and_then(|rest| rest.split('-').next());
-        hash.is_some_and(|hash| hash == coverage::name(&self.name) || hash == self.name)
+        hash.is_some_and(|hash| self.has_hash(hash))
+    }
+
+    fn has_hash(&self, hash: &str) -> bool {
+        hash == coverage::name(&self.name)
+            || hash == self.name
+            || self.aliases.iter().any(|alias| alias == hash)
+    }
+
+    /// Whether this run replayed one of the failure's plans.
+    fn is_replayed_by(&self, record: &Record) -> bool {
+        record.why == Why::Corpus && record.plan_file().is_some_and(|plan| self.owns(plan))
+    }
+
+    /// Names a failure of which only the hash is known after the violation that its plan reproduces.
+    /// The hash alone cannot be matched once a release has reworded the message.
+    pub(super) fn identify<'a>(&mut self, records: impl Iterator<Item = &'a Record> + Clone) {
+        let is_hash = self.name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let mut groups = records.clone().filter_map(|record| record.group.as_deref());
+        if !is_hash || groups.any(|group| self.is_named(group)) {
+            return;
+        }
+        let replays = records.filter(|record| self.is_replayed_by(record));
+        if let Some(group) = replays.filter_map(|record| record.group.clone()).next() {
+            self.aliases.push(std::mem::replace(&mut self.name, group));
+        }
     }
 
     /// Adds the clean runs of a night. The text says why none could be added.
@@ -86,16 +114,14 @@ impl Known {
         mut self,
         records: impl Iterator<Item = &'a Record>,
     ) -> (Known, Option<String>) {
-        let is_own = |record: &&Record| {
-            record.why == Why::Corpus && record.plan_file().is_some_and(|plan| self.owns(plan))
-        };
-        let runs: Vec<&Record> = records.filter(is_own).collect();
+        let runs: Vec<&Record> = records.filter(|record| self.is_replayed_by(record)).collect();
         let n_clean = runs.iter().filter(|run| run.verdict == Some(Verdict::Valid)).count();
         let why = match (runs.last(), n_clean) {
-            (None, _) => Some("none of its plans was played tonight".into()),
-            (Some(last), 0) if last.is_undecided() => {
-                Some(format!("its plans proved nothing tonight: {}", last.message))
-            }
+            (None, _) => Some("this campaign did not replay any of the failure's plans".into()),
+            (Some(last), 0) if last.is_undecided() => Some(format!(
+                "the replays of the failure's plans were inconclusive in this campaign: {}",
+                last.message
+            )),
             _ => None,
         };
         self.clean += u32::try_from(n_clean).unwrap_or(u32::MAX);
@@ -159,7 +185,7 @@ impl List {
         match codec::read_file(&path) {
             Ok(text) => Ok(text.lines().map(Line::of).collect()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            Err(error) => Err(error).with_context(|| format!("read {}", path.display())),
+            Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
         }
     }
 
@@ -188,8 +214,8 @@ impl List {
                 Line::Other(_) => {
                     let path = self.path();
                     return Err(usage(
-                        format!("{}, line {number} cannot be read", path.display()),
-                        "mend it, or put a # before it",
+                        format!("cannot parse {}, line {number}", path.display()),
+                        "fix the line, or comment it out with a leading #",
                     ));
                 }
             }
@@ -199,10 +225,10 @@ impl List {
 
     /// Changes the list while nobody else does: several nights may share a corpus.
     fn change(&self, change: impl FnOnce(&mut Vec<Line>)) -> Result<()> {
-        let folder = File::open(&self.folder).context("open the corpus")?;
+        let folder = File::open(&self.folder).context("cannot open the corpus directory")?;
         let _alone = Flock::lock(folder, FlockArg::LockExclusive)
             .map_err(|(_, error)| error)
-            .context("lock the corpus")?;
+            .context("cannot lock the corpus directory")?;
         let mut lines = self.lines()?;
         change(&mut lines);
         let text: String = lines.iter().map(|line| line.text() + "\n").collect();
@@ -211,7 +237,7 @@ impl List {
         File::create(&beside)
             .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
             .and_then(|()| fs::rename(&beside, self.path()))
-            .with_context(|| format!("write {}", self.path().display()))
+            .with_context(|| format!("cannot write {}", self.path().display()))
     }
 
     /// Begins a list with these groups.
@@ -228,13 +254,20 @@ impl List {
             return Ok(());
         };
         self.change(|lines| {
+            if called(lines, name).is_none()
+                && let Some(known) = repeated.and_then(|repeated| called(lines, repeated))
+            {
+                known.identify(std::iter::once(record));
+            }
             match called(lines, name) {
                 Some(known) if is_hit => {
-                    known.came(repeated.is_some_and(|repeated| known.is(repeated)));
+                    known.came(repeated.is_some_and(|it| known.is(it) || known.has_hash(it)));
                     known.message.clone_from(&record.message);
                     // One with other words keeps its name, by which it owns its plans.
                     if known.is_named(name) {
                         name.clone_into(&mut known.name);
+                    } else if !known.has_hash(&coverage::name(name)) {
+                        known.aliases.push(coverage::name(name));
                     }
                 }
                 Some(known) => known.clean += 1,
@@ -320,6 +353,30 @@ mod tests {
         assert_eq!(known.name, before.name, "it still owns its plans");
         assert!(list.settle(anew.group.as_deref().unwrap()).unwrap());
         assert_eq!(only(&list).to_go(), 0);
+    }
+
+    #[test]
+    fn a_reworded_failure_owns_the_plans_that_were_stored_under_either_name() {
+        let old = "store: crash: node n# ended by itself at # s: signal # (SIGABRT)";
+        let new = "store: crash: node n# exited unexpectedly at # s: signal # (SIGABRT)";
+        let plan = |name| format!("corpus/failed-{}-0.json", coverage::name(name));
+        let replay = Record {
+            why: Why::Corpus,
+            words: vec![format!("--plan={}", plan(old))],
+            group: Some(new.into()),
+            ..record(0, Verdict::Invalid)
+        };
+        // A corpus of release 0.1 has only the hash of the name.
+        for stored in [old.to_owned(), coverage::name(old)] {
+            let (_folder, list) = list();
+            let line = format!(r#"{{"name":"{stored}","hits":15,"runs":16,"clean":3}}"#);
+            fs::write(list.path(), line).unwrap();
+            list.learn(Some(&stored), &replay).unwrap();
+            let known = only(&list);
+            assert_eq!((known.hits, known.runs, known.clean), (16, 20, 0), "{stored}");
+            assert!([old, new].iter().all(|name| known.owns(Path::new(&plan(name)))), "{known:?}");
+            assert!(!known.owns(Path::new(&plan("store: crash: SIGSEGV"))));
+        }
     }
 
     #[test]

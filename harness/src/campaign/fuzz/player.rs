@@ -114,7 +114,9 @@ impl<'a> Player<'a> {
             }
             self.collect()?;
             if let Some(why) = self.is_hopeless() {
-                stdout::note(&format!("none of the first runs began, so the night ends: {why}"));
+                stdout::note(&format!(
+                    "stopping the campaign, because none of its first runs could start: {why}"
+                ));
                 self.running.iter_mut().for_each(|run| run.child.end());
                 return Ok(false);
             }
@@ -148,7 +150,7 @@ impl<'a> Player<'a> {
             Job::Batch { id, .. } => self.store.scratch_of_batch(*id),
             Job::Shrink { .. } => self.store.scratch_of_shrink(),
         };
-        fs::create_dir_all(&out).with_context(|| format!("make {}", out.display()))?;
+        fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
         let deadline = Deadline::start(&out, PLANNED_MAX, Duration::ZERO);
         let child = match &job {
             Job::Shrink { shrink, limit } => match shrink.begin(&self.store, *limit) {
@@ -158,7 +160,7 @@ impl<'a> Player<'a> {
             Job::Batch { words, .. } => ChildRun::simulate(&out, words)?,
             Job::Run { words, .. } => {
                 let says = File::create(out.join("says.txt"))
-                    .context("make a file for what a run says")?;
+                    .context("cannot create the output file of a run")?;
                 let words = words.iter().map(Into::into).collect();
                 ChildRun::start(&out, Order { words, says: Some(says), ..Order::default() })?
             }
@@ -170,7 +172,7 @@ impl<'a> Player<'a> {
     /// Asks all runs to end and awaits that; a second signal ends them at once. What was under way
     /// is run again when the night goes on.
     fn stop(&mut self, signals: &Signals) -> Result<()> {
-        stdout::note("ending the runs that are under way; press ctrl-C again to end at once");
+        stdout::note("stopping the runs in progress; press ctrl-C again to exit immediately");
         self.running.iter().for_each(|run| run.child.ask());
         let asked = Instant::now();
         loop {
@@ -207,7 +209,7 @@ impl<'a> Player<'a> {
         let seen = shrink.clone().seen_from(self.store.root());
         match (&seen.small, seen.how_far()) {
             (Some(small), _) => {
-                say(&format!("smaller: {}", small.size), &small.command);
+                say(&format!("minimized: {}", small.size), &small.command);
                 seen.note_in_run(small);
             }
             (None, Some(why)) => say(&why, &shrink.command),
@@ -287,11 +289,16 @@ impl<'a> Player<'a> {
             Why::Corpus => corpus.repeated(record),
             Why::Again => self.store.first(record.number).and_then(|first| first.group.clone()),
         };
-        if record.why == Why::Search || (record.group.is_some() && record.group != repeated) {
+        // The corpus may name the repeated failure in the wording of an earlier release.
+        let is_repeated = |group: &String| match (&repeated, record.why) {
+            (Some(known), Why::Corpus) => group::identity(known) == group::identity(group),
+            (repeated, _) => repeated.as_ref() == Some(group),
+        };
+        if record.why == Why::Search || record.group.as_ref().is_some_and(|it| !is_repeated(it)) {
             corpus.keep(record);
         }
         if let Err(error) = corpus.known.learn(repeated.as_deref(), record) {
-            stdout::note(&format!("the corpus does not learn from a run: {error:#}"));
+            stdout::note(&format!("cannot record a run's result in the corpus: {error:#}"));
         }
     }
 
@@ -349,7 +356,7 @@ impl<'a> Player<'a> {
         let message = match (&found, missed_limit) {
             (Some((_, message)), _) => message.clone(),
             (None, None) if unstarted.is_some() => unstarted.unwrap_or_default(),
-            (None, Some(limit)) => format!("it did not end within {} s", limit.as_secs()),
+            (None, Some(limit)) => format!("the run did not finish within {} s", limit.as_secs()),
             (None, None) => {
                 decisive().map_or_else(|| last_words(&out), |finding| finding.message.clone())
             }
@@ -381,10 +388,13 @@ impl<'a> Player<'a> {
         match (&record.group, record.why.finds()) {
             (_, false) => {}
             (Some(group), _) if !self.store.knows(group) => {
-                say(&format!("found: {group}"), &record.command());
+                say(&format!("found a failure: {group}"), &record.command());
             }
             _ if record.verdict.is_none() => {
-                say(&format!("no verdict: {}", record.message), &record.command());
+                say(
+                    &format!("a run ended without a verdict: {}", record.message),
+                    &record.command(),
+                );
             }
             _ => {}
         }
@@ -395,10 +405,10 @@ impl<'a> Player<'a> {
             return;
         }
         if let Some(hit) = batch.hits.iter().find(|hit| !self.store.knows(&hit.group)) {
-            say(&format!("found in the simulator: {}", hit.group), &hit.command());
+            say(&format!("found a failure in the simulator: {}", hit.group), &hit.command());
         }
         if let Some(command) = &batch.died_in {
-            say("the simulator did not end a run", command);
+            say("a simulated run did not finish", command);
         }
     }
 
@@ -423,7 +433,8 @@ impl<'a> Player<'a> {
         let simulated: u32 = counts.map(super::batch::Counts::runs).sum();
         let minutes = elapsed.as_secs() / 60;
         stdout::note(&format!(
-            "{minutes:>4} min  {all} runs, {failed} failed; {repeated} repeated, {simulated} simulated"
+            "{minutes:>4} min  {all} runs, {failed} failed; {repeated} reruns, {simulated} \
+             simulated runs"
         ));
     }
 }

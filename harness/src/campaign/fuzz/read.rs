@@ -30,6 +30,13 @@ pub(crate) struct Lines {
     pub(super) spoilt: Vec<String>,
 }
 
+impl Lines {
+    /// Names the known failures of which the corpus had only a hash.
+    fn identify_known(&mut self) {
+        self.known.iter_mut().for_each(|known| known.identify(self.records.values()));
+    }
+}
+
 /// All folders of a night, as one: the lines of each run once, and whose part is missing.
 ///
 /// # Errors
@@ -39,13 +46,13 @@ pub(crate) fn read_all(folders: &[PathBuf]) -> Result<(Vec<Night>, Lines)> {
     let mut all = Lines::default();
     for folder in folders {
         if !folder.exists() {
-            let what = format!("there is no folder {}", folder.display());
-            return Err(usage(what, "name the folders that were given as `--out`"));
+            let what = format!("the directory {} does not exist", folder.display());
+            return Err(usage(what, "pass the directories that `squall fuzz --out` wrote"));
         }
         let Some(night) = read_night(folder)? else {
             return Err(usage(
                 format!("{} was not written by `squall fuzz`", folder.display()),
-                "name the folders that were given as `--out`",
+                "pass the directories that `squall fuzz --out` wrote",
             ));
         };
         if let Some(first) = nights.first() {
@@ -53,11 +60,11 @@ pub(crate) fn read_all(folders: &[PathBuf]) -> Result<(Vec<Night>, Lines)> {
             if same != *first {
                 return Err(usage(
                     format!(
-                        "{} is of another night than {}",
+                        "{} and {} belong to different campaigns",
                         folder.display(),
                         folders[0].display()
                     ),
-                    "version, seed, systems and number of shards must be the same",
+                    "all shards must have the same Squall version, seed, systems and shard count",
                 ));
             }
         }
@@ -81,6 +88,7 @@ pub(crate) fn read_all(folders: &[PathBuf]) -> Result<(Vec<Night>, Lines)> {
         }
         nights.push(night);
     }
+    all.identify_known();
     Ok((nights, all))
 }
 
@@ -99,13 +107,14 @@ pub(crate) fn read_night(root: &Path) -> Result<Option<Night>> {
             let format = serde_json::from_str::<Format>(&text).map(|format| format.squall_fuzz);
             if let Some(later) = format.ok().filter(|format| *format != FORMAT) {
                 return Err(refusal(format!(
-                    "`squall_fuzz` is {later}, but this version reads {FORMAT}"
+                    "`squall_fuzz` is {later}, but this version of Squall reads only format \
+                     {FORMAT}"
                 )));
             }
             codec::from_json(&text).map(Some).map_err(|error| refusal(error.to_string()))
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error).with_context(|| format!("read {}", path.display())),
+        Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
     }
 }
 
@@ -116,21 +125,21 @@ pub(super) fn read_lines(root: &Path) -> Result<Lines> {
     let shrinks = read_file::<Shrink>(&root.join(SHRINKS), &mut places)?;
     let known = read_file::<Known>(&root.join(KNOWN), &mut places)?;
     let Damaged { all: damaged, spoilt } = places;
-    Ok(Lines {
+    let mut lines = Lines {
         known,
         records: records.into_iter().map(|record| (record.id(), record)).collect(),
         batches: batches.into_iter().map(|batch| (batch.id(), batch)).collect(),
         shrinks: shrinks.into_iter().map(|shrink| (shrink.id(), shrink)).collect(),
         damaged,
         spoilt,
-    })
+    };
+    lines.identify_known();
+    Ok(lines)
 }
 
 /// What earlier nights had found when this one began; `None` if it had no corpus, which remembers that.
 pub(crate) fn read_known(root: &Path) -> Option<Vec<Known>> {
-    let path = root.join(KNOWN);
-    let is_there = path.exists();
-    is_there.then(|| read_file(&path, &mut Damaged::default()).unwrap_or_default())
+    root.join(KNOWN).exists().then(|| read_lines(root).unwrap_or_default().known)
 }
 
 /// Places that cannot be read, and those of them before the end of a file.
@@ -144,7 +153,7 @@ struct Damaged {
 fn read_file<T: DeserializeOwned>(path: &Path, damaged: &mut Damaged) -> Result<Vec<T>> {
     let bytes = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        bytes => bytes.with_context(|| format!("read {}", path.display()))?,
+        bytes => bytes.with_context(|| format!("cannot read {}", path.display()))?,
     };
     let mut read = Vec::new();
     let mut lines = bytes.split(|&byte| byte == b'\n').zip(1..).peekable();

@@ -13,6 +13,8 @@ mod gone;
 mod history;
 mod memory;
 mod page;
+#[cfg(test)]
+mod rewording;
 mod shelf;
 #[cfg(test)]
 mod simulation;
@@ -34,7 +36,7 @@ pub(crate) fn html(root: &Path) -> Result<Option<String>> {
     let history = History::of(&shelf.nights);
     // Where nothing can be written, all is read again.
     if let Err(error) = shelf.keep(&history) {
-        tracing::debug!(%error, "what was read of the nights is not kept");
+        tracing::debug!(%error, "cannot cache the campaign summaries");
     }
     Ok(Some(page(root, &shelf.nights, &history)))
 }

@@ -14,7 +14,7 @@ use crate::codec;
 use crate::exit::usage;
 use crate::plan::Plan;
 use crate::results::RunFolder;
-use crate::results::group::shape;
+use crate::results::group::{identity, shape};
 use crate::results::left::witness;
 use crate::statistics::wilson;
 
@@ -39,7 +39,10 @@ impl Rate {
     pub(crate) fn text(self) -> String {
         let (from, to) = wilson(self.hits, self.runs);
         let (from, to) = (from * 100.0, to * 100.0);
-        format!("{} of {} runs ({from:.0} to {to:.0} % at 95 %)", self.hits, self.runs)
+        format!(
+            "{} of {} runs (95 % confidence interval: {from:.0} to {to:.0} %)",
+            self.hits, self.runs
+        )
     }
 }
 
@@ -103,7 +106,7 @@ impl Store {
     /// # Errors
     /// If another run was made smaller there, or the folder cannot be written.
     pub(crate) fn open(root: &Path, run: &str, wanted: &str) -> Result<(Store, Option<Plan>)> {
-        fs::create_dir_all(root).with_context(|| format!("make {}", root.display()))?;
+        fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
         let new = State {
             squall_shrink: 1,
             run: run.to_owned(),
@@ -114,10 +117,14 @@ impl Store {
         let Ok(text) = codec::read_file(root.join(STATE)) else { return Ok((store, None)) };
         let there: State = codec::from_json(&text)
             .map_err(|error| usage(format!("{}: {error}", root.join(STATE).display()), ""))?;
-        if (there.run.as_str(), there.wanted.as_str()) != (run, wanted) {
+        if there.run != run || identity(&there.wanted) != identity(wanted) {
             return Err(usage(
-                format!("{} holds another run: {}", root.display(), there.run),
-                "choose another folder with `--to DIR`",
+                format!(
+                    "{} already contains the shrinking results of a different run: {}",
+                    root.display(),
+                    there.run
+                ),
+                "choose another directory with `--to DIR`",
             ));
         }
         let plan = codec::read_file(store.plan()).ok();
@@ -150,7 +157,8 @@ impl Store {
         self.note_witness(self.example().and_then(|run| witness(&run)).as_deref());
         self.state.steps.push(left_out.iter().map(ToString::to_string).collect());
         let step = self.root.join(format!("steps/{:03}.toml", self.state.steps.len()));
-        fs::create_dir_all(self.root.join("steps")).context("make the folder of steps")?;
+        fs::create_dir_all(self.root.join("steps"))
+            .context("cannot create the `steps` directory")?;
         write_whole(&step, &plan.to_toml())?;
         write_whole(&self.plan(), &plan.to_toml())?;
         self.write()
@@ -170,7 +178,8 @@ impl Store {
 
     /// Keeps what was there before the first step.
     pub(crate) fn begin(&mut self, plan: &Plan) -> Result<()> {
-        fs::create_dir_all(self.root.join("steps")).context("make the folder of steps")?;
+        fs::create_dir_all(self.root.join("steps"))
+            .context("cannot create the `steps` directory")?;
         write_whole(&self.root.join("steps/000.toml"), &plan.to_toml())?;
         write_whole(&self.plan(), &plan.to_toml())?;
         self.write()
@@ -181,7 +190,7 @@ impl Store {
         let example = self.root.join(EXAMPLE);
         let _ = fs::remove_dir_all(&example);
         if let Err(error) = folder.move_to(&example) {
-            tracing::warn!(%error, "cannot keep the folder of a run");
+            tracing::warn!(%error, "cannot keep the directory of a run");
         }
     }
 
@@ -190,11 +199,11 @@ impl Store {
         let State { run, wanted, after, .. } = &self.state;
         let rate = match after.runs {
             0 => String::new(),
-            _ => format!("# It came again in {}.\n", after.text()),
+            _ => format!("# Reproduced in {}.\n", after.text()),
         };
         // The words come from a run, and a line end would leave the comment.
         let wanted = visible(wanted, 300);
-        let text = format!("# {wanted}\n{rate}# Made from {run}.\n\n{}", plan.to_toml());
+        let text = format!("# {wanted}\n{rate}# Minimized from {run}.\n\n{}", plan.to_toml());
         write_whole(&self.plan(), &text)
     }
 
@@ -225,5 +234,5 @@ impl Store {
 fn write_whole(path: &Path, text: &str) -> Result<()> {
     let beside = path.with_extension("new");
     let written = fs::write(&beside, text).and_then(|()| fs::rename(&beside, path));
-    written.with_context(|| format!("write {}", path.display()))
+    written.with_context(|| format!("cannot write {}", path.display()))
 }

@@ -1,0 +1,103 @@
+//! Failures that an earlier release stored keep their identity when the checker rewords its messages.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use super::history::State;
+use super::{History, Memory, Shelf};
+use crate::campaign::fuzz::{Judged, read_all};
+use crate::options::plan::of_words;
+use crate::results::coverage;
+use crate::sim::explore;
+
+/// The name under which release 0.2.0 stored the violations of a quorum store with R=1 and W=1.
+const STORED: &str = "quorum: linearizability: key … is not linearizable";
+
+/// The name that the checker gives to such a violation now.
+fn current_name() -> String {
+    let run = "quorum --r 1 --w 1 --no-write-back --nodes 3 --time 2s --rate 200 --seed";
+    let found = (1..10).find_map(|seed| {
+        let words: Vec<String> = format!("{run} {seed}").split(' ').map(str::to_owned).collect();
+        explore::play(&of_words(&words).unwrap()).group
+    });
+    found.expect("R=1 and W=1 are not linearizable")
+}
+
+/// Pairs of a stored name and a later name of the same failure.
+fn rewordings() -> [(&'static str, String); 4] {
+    [
+        (STORED, current_name()),
+        (STORED, "quorum: linearizability: the history of … has no linearization".into()),
+        (
+            "quorum: isolation: snapshot isolation (si) is broken: lost update",
+            "quorum: isolation: snapshot isolation (si) is violated: lost update (P#)".into(),
+        ),
+        (
+            "quorum: crash: node n# ended by itself at # s: signal # (SIGABRT)",
+            "quorum: crash: node n# exited unexpectedly at # s: signal # (SIGABRT)".into(),
+        ),
+    ]
+}
+
+/// Writes a campaign with one failed run, in the format of release 0.2.0.
+fn campaign(root: &Path, seed: u64, (why, word): (&str, &str), group: &str) -> PathBuf {
+    let folder = root.join(format!("night-{seed}"));
+    fs::create_dir(&folder).unwrap();
+    let night = json!({
+        "squall_fuzz": 1, "version": "0.2.0", "seed": seed, "systems": ["quorum"], "with": [],
+        "simulated": false, "shard": 0, "of": 1, "began_s": seed * 86_400, "complete": true,
+    });
+    let run = json!({
+        "why": why, "number": 0, "attempt": 0, "words": ["quorum", word], "verdict": "invalid",
+        "group": group, "message": group, "took_ms": 3_000,
+    });
+    let write = |name, line: Value| fs::write(folder.join(name), format!("{line}\n")).unwrap();
+    write("night.json", night);
+    write("runs.jsonl", run);
+    folder
+}
+
+/// Whether the campaign's failure is new, and how many known failures the campaign did not see.
+fn news(folder: PathBuf, known: &str) -> (Option<bool>, usize) {
+    let line = json!({"name": known, "message": "", "hits": 15, "runs": 16, "clean": 0});
+    fs::write(folder.join("known.jsonl"), format!("{line}\n")).unwrap();
+    let parts = [folder];
+    let (nights, lines) = read_all(&parts).unwrap();
+    let memory = Memory::of(&parts, None).expect("the campaign had a corpus");
+    let judged = Judged::of(&nights, (lines.records.values(), lines.batches.values()), None)
+        .with_known(lines.known, lines.records.values())
+        .with_news(|name| memory.knows(name));
+    (judged.groups[0].is_new, judged.not_seen.len())
+}
+
+#[test]
+fn a_known_failure_that_recurs_in_new_words_is_neither_new_nor_missing() {
+    let news = |run: (&str, &str), group: &str, known: &str| {
+        let root = tempfile::tempdir().unwrap();
+        news(campaign(root.path(), 1, run, group), known)
+    };
+    let search = ("search", "--seed=1");
+    for (stored, now) in rewordings() {
+        assert_eq!(news(search, &now, stored), (Some(false), 0), "{now}");
+        // A corpus of release 0.1 has only the hash of the name, and the plan.
+        let hash = coverage::name(stored);
+        let plan = format!("--plan=corpus/failed-{hash}-0.json");
+        assert_eq!(news(("corpus", &plan), &now, &hash), (Some(false), 0), "{now}");
+    }
+    assert_eq!(news(search, "quorum: trace K5: another rule", STORED), (Some(true), 1));
+}
+
+#[test]
+fn a_failure_that_recurs_in_new_words_is_ongoing() {
+    for (stored, now) in rewordings() {
+        let root = tempfile::tempdir().unwrap();
+        campaign(root.path(), 1, ("search", "--seed=1"), stored);
+        let latest = campaign(root.path(), 2, ("search", "--seed=2"), &now);
+        assert!(Memory::of(&[latest], None).unwrap().knows(&now), "{now}");
+        let history = History::of(&Shelf::open(root.path()).unwrap().unwrap().nights);
+        let states: Vec<State> = history.failures.iter().map(|failure| failure.state).collect();
+        assert_eq!(states, [State::Ongoing], "{now}");
+    }
+}
