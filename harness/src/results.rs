@@ -101,7 +101,7 @@ impl RunFolder {
         fs::create_dir(folder.nodes())
             .map_err(|cause| ResultsError::new(&folder.nodes(), cause))?;
         if let Err(error) = folder.become_latest(out_dir) {
-            tracing::warn!(%error, "`latest` still points to an older run");
+            tracing::warn!(%error, "cannot update the `latest` link; it still points to an older run");
         }
         Ok(folder)
     }
@@ -147,7 +147,7 @@ impl RunFolder {
     /// ended.
     pub fn release_space(&self) {
         if let Err(error) = sparse::make_holes(&self.nodes()) {
-            tracing::debug!(%error, "files of nodes keep the space they reserved");
+            tracing::debug!(%error, "cannot release the disk space that the nodes' files preallocated");
         }
     }
 

@@ -27,19 +27,23 @@ impl ChildRun {
     pub(crate) fn simulate(folder: &Path, words: &[Vec<String>]) -> Result<ChildRun> {
         // Files and no pipes: neither side ever waits for the other.
         let asked = folder.join(WORDS);
-        let mut file = File::create(&asked).with_context(|| format!("make {}", asked.display()))?;
+        let mut file =
+            File::create(&asked).with_context(|| format!("cannot create {}", asked.display()))?;
         for words in words {
             let line = codec::json(words);
-            writeln!(file, "{line}").context("write what to simulate")?;
+            writeln!(file, "{line}").context("cannot write the list of runs to simulate")?;
         }
         let mut command = Command::new("/proc/self/exe");
         command
             .arg("__simulate")
-            .stdin(File::open(&asked).context("open what to simulate")?)
-            .stdout(File::create(folder.join(OUTCOMES)).context("make a file for outcomes")?)
+            .stdin(File::open(&asked).context("cannot open the list of runs to simulate")?)
+            .stdout(
+                File::create(folder.join(OUTCOMES))
+                    .context("cannot create the file for the simulator's results")?,
+            )
             .stderr(Stdio::null())
             .process_group(0);
-        Ok(ChildRun(spawn_unblocked(&mut command).context("start the simulator")?))
+        Ok(ChildRun(spawn_unblocked(&mut command).context("cannot start the simulator")?))
     }
 }
 

@@ -53,14 +53,20 @@ impl ChildRun {
         if let Some(programs) = order.programs {
             let others = std::env::var_os("PATH").unwrap_or_default();
             let all = std::iter::once(programs).chain(std::env::split_paths(&others));
-            command.env("PATH", std::env::join_paths(all).context("name the folder of programs")?);
+            command.env(
+                "PATH",
+                std::env::join_paths(all)
+                    .context("cannot add the directory of the programs to PATH")?,
+            );
         }
         if let Some(says) = order.says {
             command.stdout(Stdio::null()).stderr(says);
         }
-        let mut child = spawn_unblocked(&mut command).context("start a run")?;
+        let mut child = spawn_unblocked(&mut command).context("cannot start a run")?;
         if let (Some(plan), Some(mut stdin)) = (order.plan, child.stdin.take()) {
-            stdin.write_all(plan.as_bytes()).context("send the plan to the run")?;
+            stdin
+                .write_all(plan.as_bytes())
+                .context("cannot send the plan to the run's process")?;
         }
         Ok(ChildRun(child))
     }
@@ -78,7 +84,7 @@ impl ChildRun {
             .stdout(Stdio::null())
             .stderr(says)
             .process_group(0);
-        Ok(ChildRun(spawn_unblocked(&mut command).context("start to make a run smaller")?))
+        Ok(ChildRun(spawn_unblocked(&mut command).context("cannot start `squall shrink`")?))
     }
 
     /// How it ended, once it has.
@@ -86,7 +92,7 @@ impl ChildRun {
     /// # Errors
     /// If waiting fails.
     pub(crate) fn ended(&mut self) -> Result<Option<ExitStatus>> {
-        self.0.try_wait().context("wait for a run")
+        self.0.try_wait().context("cannot wait for a run to finish")
     }
 
     /// Asks it to end, and goes on.

@@ -83,8 +83,9 @@ impl<T> Pool<T> {
     /// # Errors
     /// If the folder cannot be written, or the process not be started.
     pub(crate) fn start(&mut self, what: T, out: PathBuf, order: Order) -> Result<()> {
-        fs::create_dir_all(&out).with_context(|| format!("make {}", out.display()))?;
-        let says = File::create(out.join(SAYS)).context("make a file for what a run says")?;
+        fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
+        let says =
+            File::create(out.join(SAYS)).context("cannot create the output file of a run")?;
         self.start_aloud(what, out, Order { says: Some(says), ..order })
     }
 
@@ -149,7 +150,7 @@ impl<T> Running<T> {
             let says = OpenOptions::new().append(true).open(self.out.join(SAYS));
             // Without a file it spoke to the terminal, where its missing verdict is told.
             let _ = says.and_then(|mut says| {
-                writeln!(says, "error: it did not end within {} s", most.as_secs())
+                writeln!(says, "error: the run did not finish within {} s", most.as_secs())
             });
         }
     }
@@ -181,7 +182,7 @@ mod tests {
             ended.push((done.what, done.status.code(), last_words(&done.out)));
         }
         ended.sort();
-        let why = "error: it did not end within 0 s".to_owned();
+        let why = "error: the run did not finish within 0 s".to_owned();
         assert_eq!(ended, [("ends", Some(3), String::new()), ("hangs", None, why)]);
     }
 }

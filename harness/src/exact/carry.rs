@@ -35,7 +35,7 @@ pub(super) fn pack(from: &Path, to: &Path) -> Result<()> {
         each_part(&ram, &mut |number, part| add(&mut archive, &format!("{RAM}{number}"), part))?;
         archive.into_inner()?.finish()?.flush()
     };
-    write().with_context(|| format!("pack the saved machine into {}", to.display()))
+    write().with_context(|| format!("cannot archive the VM snapshot to {}", to.display()))
 }
 
 /// Copies the saved machine in `from` into the folder `to`.
@@ -48,7 +48,7 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
         new.set_len(u64::from(MEMORY_MIB) * PART as u64)?;
         each_part(&old, &mut |number, part| new.write_all_at(part, number * PART as u64))
     };
-    copy().with_context(|| format!("copy the saved machine to {}", to.display()))
+    copy().with_context(|| format!("cannot copy the VM snapshot to {}", to.display()))
 }
 
 /// The parts of a memory that hold something.
@@ -72,30 +72,33 @@ fn add(archive: &mut Builder<impl Write>, name: &str, bytes: &[u8]) -> io::Resul
 
 /// Unpacks such a file into the new folder `to`. Only names that are known are written.
 pub(super) fn unpack(from: &Path, to: &Path) -> Result<()> {
-    fs::create_dir_all(to).with_context(|| format!("make {}", to.display()))?;
-    let file = File::open(from).with_context(|| format!("open {}", from.display()))?;
+    fs::create_dir_all(to).with_context(|| format!("cannot create {}", to.display()))?;
+    let file = File::open(from).with_context(|| format!("cannot open {}", from.display()))?;
     let mut archive = Archive::new(GzDecoder::new(BufReader::new(file)));
-    let ram = File::create(to.join("ram")).context("make the memory")?;
-    ram.set_len(u64::from(MEMORY_MIB) * PART as u64).context("make the memory")?;
+    let ram = File::create(to.join("ram")).context("cannot create the VM's memory file")?;
+    ram.set_len(u64::from(MEMORY_MIB) * PART as u64)
+        .context("cannot create the VM's memory file")?;
     let mut missing = OTHERS.to_vec();
-    for entry in archive.entries().context("read the saved machine")? {
-        let mut entry = entry.context("read the saved machine")?;
-        let name: PathBuf = entry.path().context("read a name in it")?.into_owned();
+    for entry in archive.entries().context("cannot read the VM snapshot")? {
+        let mut entry = entry.context("cannot read the VM snapshot")?;
+        let name: PathBuf =
+            entry.path().context("cannot read a file name in the VM snapshot")?.into_owned();
         let name = name.to_str().unwrap_or_default().to_owned();
         let mut bytes = Vec::new();
-        entry.read_to_end(&mut bytes).context("read the saved machine")?;
+        entry.read_to_end(&mut bytes).context("cannot read the VM snapshot")?;
         if let Some(place) = missing.iter().position(|other| *other == name) {
             missing.remove(place);
-            fs::write(to.join(&name), bytes).with_context(|| format!("write {name}"))?;
+            fs::write(to.join(&name), bytes).with_context(|| format!("cannot write {name}"))?;
             continue;
         }
         let number = name.strip_prefix(RAM).and_then(|number| number.parse::<u64>().ok());
         let number = number.filter(|number| *number < MEMORY_MIB.into() && bytes.len() == PART);
         let number =
-            number.with_context(|| format!("`{name}` is not a part of a saved machine"))?;
-        ram.write_all_at(&bytes, number * PART as u64).context("write the memory")?;
+            number.with_context(|| format!("unexpected file `{name}` in the VM snapshot"))?;
+        ram.write_all_at(&bytes, number * PART as u64)
+            .context("cannot write the VM's memory file")?;
     }
-    ensure!(missing.is_empty(), "the saved machine lacks {}", missing.join(", "));
+    ensure!(missing.is_empty(), "the VM snapshot is missing the file {}", missing.join(", "));
     Ok(())
 }
 

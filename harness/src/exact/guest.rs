@@ -83,12 +83,13 @@ pub(crate) fn live(second: bool) -> Result<u8> {
 /// The first root of a machine cannot be left or moved, which sandboxes need. So it is mounted on
 /// itself, and all begins anew there.
 fn begin_anew() -> Result<u8> {
-    fs::create_dir_all("/new").context("make /new")?;
-    mount::mount_bind_recursive("/", "/new").context("mount the root on itself")?;
-    std::env::set_current_dir("/new").context("enter the new root")?;
-    mount::mount_move(".", "/").context("move the new root")?;
-    rustix::process::chroot(".").context("make it the root")?;
-    Err(Command::new("/init").args(["__exact", "second"]).exec()).context("start anew")
+    fs::create_dir_all("/new").context("cannot create /new")?;
+    mount::mount_bind_recursive("/", "/new")
+        .context("cannot bind-mount the root file system on /new")?;
+    std::env::set_current_dir("/new").context("cannot change to the new root directory")?;
+    mount::mount_move(".", "/").context("cannot move the new root mount to /")?;
+    rustix::process::chroot(".").context("cannot chroot into the new root directory")?;
+    Err(Command::new("/init").args(["__exact", "second"]).exec()).context("cannot re-execute /init")
 }
 
 fn get_ready() -> Result<()> {
@@ -102,39 +103,44 @@ fn get_ready() -> Result<()> {
         ("tmpfs", WORK, c""),
         ("cgroup2", "/sys/fs/cgroup", c""),
     ] {
-        fs::create_dir_all(place).with_context(|| format!("make {place}"))?;
+        fs::create_dir_all(place).with_context(|| format!("cannot create {place}"))?;
         mount::mount(kind, place, kind, flags, Some(options))
-            .with_context(|| format!("mount {place}"))?;
+            .with_context(|| format!("cannot mount {place}"))?;
     }
-    port::open().context("open the doors of the machine")?;
+    port::open().context("cannot access the VM's I/O ports")?;
     let mut modules: Vec<PathBuf> = fs::read_dir(MODULES)
-        .context("list modules")?
+        .context("cannot list the kernel modules")?
         .map(|entry| entry.map(|entry| entry.path()))
         .collect::<std::io::Result<_>>()
-        .context("list modules")?;
+        .context("cannot list the kernel modules")?;
     modules.sort();
     for module in modules {
         // What cannot be loaded is missing for some fault, which then says so.
-        let file = File::open(&module).with_context(|| format!("open {}", module.display()))?;
+        let file =
+            File::open(&module).with_context(|| format!("cannot open {}", module.display()))?;
         if let Err(error) = port::load(&file) {
-            port::say(&format!("module {}: {error}", module.display()));
+            port::say(&format!("cannot load the kernel module {}: {error}", module.display()));
         }
-        fs::remove_file(&module).with_context(|| format!("remove {}", module.display()))?;
+        fs::remove_file(&module).with_context(|| format!("cannot remove {}", module.display()))?;
     }
-    let mut netlink = Netlink::open().context("open netlink")?;
-    let loopback = netlink.index("lo").context("find the loopback")?;
-    netlink.set_link(loopback, true).context("set the loopback up")?;
+    let mut netlink = Netlink::open().context("cannot open a netlink socket")?;
+    let loopback = netlink.index("lo").context("cannot find the loopback interface")?;
+    netlink.set_link(loopback, true).context("cannot bring up the loopback interface")?;
     // The first start of a program costs most, and is in the saved state then.
-    Command::new("/init").arg("--version").stdout(Stdio::null()).status().context("try Squall")?;
+    Command::new("/init")
+        .arg("--version")
+        .stdout(Stdio::null())
+        .status()
+        .context("cannot start Squall in the VM")?;
     Ok(())
 }
 
 /// The part that comes after the saved state, once for each run.
 fn work() -> Result<()> {
-    let orders = port::file(ORDERS).context("the machine was started without orders")?;
-    let orders: Orders = codec::from_bytes(&orders).context("read the orders")?;
-    port::mix(orders.seed).context("mix the seed into the random numbers")?;
-    let said = File::create("/tmp/said").context("make a file for what the run says")?;
+    let orders = port::file(ORDERS).context("the VM was started without run parameters")?;
+    let orders: Orders = codec::from_bytes(&orders).context("cannot read the run parameters")?;
+    port::mix(orders.seed).context("cannot seed the kernel's random number generator")?;
+    let said = File::create("/tmp/said").context("cannot create the output file of the run")?;
     let mut command = Command::new("/init");
     command
         .args(&orders.words)
@@ -142,15 +148,16 @@ fn work() -> Result<()> {
         .env_clear()
         .envs([("PATH", &*orders.path), ("HOME", "/root"), ("LANG", "C.UTF-8")])
         .stdin(Stdio::piped())
-        .stdout(said.try_clone().context("share that file")?)
+        .stdout(said.try_clone().context("cannot redirect the run's output to its output file")?)
         .stderr(said);
-    let mut run = spawn_unblocked(&mut command).context("start the run")?;
-    let mut stdin = run.stdin.take().context("reach the run")?;
-    stdin.write_all(orders.plan.as_bytes()).context("send the plan to the run")?;
+    let mut run = spawn_unblocked(&mut command).context("cannot start the run")?;
+    let mut stdin =
+        run.stdin.take().context("cannot open the standard input of the run's process")?;
+    stdin.write_all(orders.plan.as_bytes()).context("cannot send the plan to the run's process")?;
     drop(stdin);
     let began = Instant::now();
     let mut shakes = 0;
-    while run.try_wait().context("wait for the run")?.is_none() {
+    while run.try_wait().context("cannot wait for the run to finish")?.is_none() {
         port::say(&format!("{AT}{}", now_ms()));
         match branch() {
             0 => {}
@@ -190,7 +197,7 @@ fn now_ms() -> i64 {
 
 /// Hands all that the run left to the outside, without these folders of the nodes.
 fn leave(began: Instant, left_out: &[&str]) -> Result<()> {
-    let left = archive(left_out).context("collect what the run left")?;
+    let left = archive(left_out).context("cannot collect the run's result files")?;
     let took_ms = began.elapsed().as_millis();
     // The outside reads it from our memory, as soon as the machine stands.
     port::say(&format!("{LEFT}{took_ms} {} {}", left.as_ptr().addr(), left.len()));
@@ -203,13 +210,15 @@ fn leave(began: Instant, left_out: &[&str]) -> Result<()> {
 fn archive(left_out: &[&str]) -> Result<Vec<u8>> {
     let mut archive = Builder::new(Vec::new());
     archive.follow_symlinks(false);
-    archive.append_path_with_name("/tmp/said", SAID).context("add what it said")?;
+    archive
+        .append_path_with_name("/tmp/said", SAID)
+        .context("cannot add the run's output to the archive")?;
     let results = Path::new(WORK).join("results");
     let run = fs::read_link(results.join("latest")).map(|name| results.join(name));
     if let Ok(run) = run {
         add(&mut archive, &run, Path::new("run"), left_out)?;
     }
-    archive.into_inner().context("end the archive")
+    archive.into_inner().context("cannot finish the archive")
 }
 
 fn add(
@@ -220,18 +229,18 @@ fn add(
 ) -> Result<()> {
     let mut paths: Vec<PathBuf> = fs::read_dir(folder)
         .and_then(|entries| entries.map(|entry| entry.map(|entry| entry.path())).collect())
-        .with_context(|| format!("list {}", folder.display()))?;
+        .with_context(|| format!("cannot list {}", folder.display()))?;
     paths.sort();
     for path in paths {
         let name = path.file_name().unwrap_or_default();
-        let data =
-            fs::symlink_metadata(&path).with_context(|| format!("read {}", path.display()))?;
+        let data = fs::symlink_metadata(&path)
+            .with_context(|| format!("cannot read {}", path.display()))?;
         if data.is_dir() && !left_out.iter().any(|left_out| name == *left_out) {
             add(archive, &path, &below.join(name), left_out)?;
         } else if data.is_file() {
             archive
                 .append_path_with_name(&path, below.join(name))
-                .with_context(|| format!("add {}", path.display()))?;
+                .with_context(|| format!("cannot add {} to the archive", path.display()))?;
         }
     }
     Ok(())

@@ -110,12 +110,12 @@ impl Kernel {
         }
         Err(match hidden {
             Some(image) => usage(
-                format!("only root may read the kernel {}", image.display()),
-                format!("let others read it: `sudo chmod a+r {}`", image.display()),
+                format!("the kernel image {} is readable only by root", image.display()),
+                format!("make the kernel image readable: `sudo chmod a+r {}`", image.display()),
             ),
             None => usage(
-                "`--exact` needs a Linux kernel for its emulated machine, and none is here",
-                format!("get one, without installing it: `{}`", how_to_get()),
+                "`--exact` needs a Linux kernel image to boot its VM, but none was found",
+                format!("download a kernel image without installing it: `{}`", how_to_get()),
             ),
         })
     }
@@ -127,7 +127,7 @@ impl Kernel {
     pub(super) fn modules(&self) -> Result<Vec<(String, Vec<u8>)>> {
         let mut places = BTreeMap::new();
         list(&self.modules, &mut places)
-            .with_context(|| format!("read {}", self.modules.display()))?;
+            .with_context(|| format!("cannot read {}", self.modules.display()))?;
         let mut loaded = Loaded { places, order: Vec::new(), seen: BTreeSet::new() };
         WANTED.iter().try_for_each(|name| loaded.take(name))?;
         Ok(loaded.order)
@@ -171,7 +171,7 @@ fn list(folder: &Path, places: &mut BTreeMap<String, PathBuf>) -> std::io::Resul
 
 /// A module, unpacked.
 fn read(path: &Path) -> Result<Vec<u8>> {
-    let cannot_read = || format!("read {}", path.display());
+    let cannot_read = || format!("cannot read {}", path.display());
     let end = path.extension().unwrap_or_default().to_string_lossy().into_owned();
     let program = match &*end {
         "ko" => return fs::read(path).with_context(cannot_read),
@@ -183,16 +183,19 @@ fn read(path: &Path) -> Result<Vec<u8>> {
         }
         "xz" => "xz",
         "zst" => "zstd",
-        _ => bail!("read {}: unknown kind of file", path.display()),
+        _ => bail!("cannot read {}: unknown file format", path.display()),
     };
     let mut command = Command::new(program);
     let said = command.arg("-dc").arg(path).stdin(Stdio::null()).output();
     match said {
         Ok(said) if said.status.success() => Ok(said.stdout),
-        Ok(_) => bail!("read {}: `{program}` cannot unpack it", path.display()),
+        Ok(_) => bail!("cannot read {}: `{program}` failed to decompress the file", path.display()),
         Err(_) => Err(usage(
-            format!("{} is packed, and the program `{program}` is missing", path.display()),
-            format!("install it: `apt-get install {program}`"),
+            format!(
+                "{} is compressed, and decompressing it needs the missing program `{program}`",
+                path.display()
+            ),
+            format!("install the program: `apt-get install {program}`"),
         )),
     }
 }
@@ -250,6 +253,6 @@ mod tests {
         sets.effective = rustix::thread::CapabilitySet::empty();
         rustix::thread::set_capabilities(None, sets).unwrap();
         let why = Kernel::find_in(&[root.path().to_owned()]).unwrap_err();
-        assert!(why.to_string().starts_with("only root may read the kernel"), "{why}");
+        assert!(why.to_string().ends_with("is readable only by root"), "{why}");
     }
 }

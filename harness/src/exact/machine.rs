@@ -82,7 +82,9 @@ impl Setup<'_> {
 
     fn words(&self) -> Result<Vec<String>> {
         let path = |path: PathBuf| -> Result<String> {
-            let text = path.to_str().with_context(|| format!("{} is not UTF-8", path.display()))?;
+            let text = path
+                .to_str()
+                .with_context(|| format!("the path {} is not valid UTF-8", path.display()))?;
             // A comma ends a value of QEMU's, and two are one.
             Ok(text.replace(',', ",,"))
         };
@@ -163,9 +165,10 @@ impl<'a> Machine<'a> {
     pub(super) fn start(setup: &'a Setup<'a>) -> Result<Machine<'a>> {
         if !setup.keeps {
             fs::copy(setup.saved.join("devices"), setup.disk())
-                .context("copy the saved devices")?;
+                .context("cannot copy the device state of the VM snapshot")?;
         }
-        let errors = File::create(setup.own.join("errors")).context("make a file for errors")?;
+        let errors =
+            File::create(setup.own.join("errors")).context("cannot create QEMU's error log")?;
         let mut command = Command::new("/proc/self/exe");
         command
             .args(["__exact", "emulate"])
@@ -175,9 +178,9 @@ impl<'a> Machine<'a> {
             .stderr(errors);
         // A terminal's ctrl-C reaches us alone.
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
-        let mut child = spawn_unblocked(&mut command).context("start QEMU")?;
+        let mut child = spawn_unblocked(&mut command).context("cannot start QEMU")?;
         let (stdin, said) = (child.stdin.take(), child.stdout.take());
-        let (stdin, said) = stdin.zip(said).context("reach QEMU")?;
+        let (stdin, said) = stdin.zip(said).context("cannot connect to QEMU")?;
         let (tell, heard) = channel();
         let listen = move || {
             for line in BufReader::new(said).lines().map_while(Result::ok) {
@@ -186,7 +189,10 @@ impl<'a> Machine<'a> {
                 }
             }
         };
-        std::thread::Builder::new().name("qemu".into()).spawn(listen).context("listen to QEMU")?;
+        std::thread::Builder::new()
+            .name("qemu".into())
+            .spawn(listen)
+            .context("cannot start reading QEMU's output")?;
         let mut machine = Machine { child, stdin, heard, setup };
         machine.ask("qmp_capabilities", json!({}))?;
         Ok(machine)
@@ -202,10 +208,10 @@ impl<'a> Machine<'a> {
         if why.contains("No space left") {
             return usage(
                 format!("the disk is full: {why}"),
-                "free some space, or choose another disk with `--out DIR`",
+                "free some disk space, or choose a directory on another disk with `--out DIR`",
             );
         }
-        anyhow!("the emulated machine ended: {why}")
+        anyhow!("the VM exited unexpectedly: {why}")
     }
 
     fn ask(&mut self, what: &str, with: Value) -> Result<Value> {
@@ -218,12 +224,18 @@ impl<'a> Machine<'a> {
             let left = until.saturating_duration_since(Instant::now());
             let line = match self.heard.recv_timeout(left) {
                 Ok(line) => line,
-                Err(RecvTimeoutError::Timeout) => bail!("QEMU does not answer to `{what}`"),
+                Err(RecvTimeoutError::Timeout) => {
+                    bail!("QEMU did not respond to the command `{what}`")
+                }
                 Err(RecvTimeoutError::Disconnected) => return Err(self.death()),
             };
-            let answer: Value = codec::from_json(&line).context("read an answer of QEMU")?;
+            let answer: Value =
+                codec::from_json(&line).context("cannot parse a response from QEMU")?;
             if let Some(error) = answer.get("error") {
-                bail!("QEMU refuses `{what}`: {}", error["desc"].as_str().unwrap_or_default());
+                bail!(
+                    "QEMU rejected the command `{what}`: {}",
+                    error["desc"].as_str().unwrap_or_default()
+                );
             }
             if let Some(answer) = answer.get("return") {
                 return Ok(answer.clone());
@@ -259,9 +271,11 @@ impl<'a> Machine<'a> {
         }
         // QEMU logs `quit` before the last instructions that have run, so a replay could end before
         // them. It logs a signal behind them (qemu/replay/replay.c, `replay_finish`).
-        let pid = Pid::from_raw(i32::try_from(self.child.id()).context("name QEMU")?);
-        kill(pid, Signal::SIGTERM).context("end QEMU")?;
-        let status = self.child.wait().context("wait for QEMU")?;
+        let pid = Pid::from_raw(
+            i32::try_from(self.child.id()).context("QEMU's process ID is out of range")?,
+        );
+        kill(pid, Signal::SIGTERM).context("cannot stop QEMU")?;
+        let status = self.child.wait().context("cannot wait for QEMU to exit")?;
         if status.success() { Ok(()) } else { Err(self.death()) }
     }
 
@@ -305,16 +319,16 @@ impl<'a> Machine<'a> {
                 noted = Instant::now();
                 let took_s = began.elapsed().as_secs();
                 match at_s {
-                    Some(at_s) => {
-                        stdout::note(&format!("{what}: {at_s} emulated s, after {took_s} s"))
-                    }
+                    Some(at_s) => stdout::note(&format!(
+                        "{what}: {at_s} s of VM time after {took_s} s of real time"
+                    )),
                     None => stdout::note(&format!("{what}: {took_s} s")),
                 }
             }
         }
         let said = self.words_said();
         if let Some(why) = said.iter().find_map(|line| line.strip_prefix(FAILED)) {
-            bail!("inside the emulated machine: {why}");
+            bail!("error inside the VM: {why}");
         }
         Ok(said.iter().find_map(|line| {
             let mut words = line.strip_prefix(LEFT)?.split(' ');
@@ -328,7 +342,7 @@ impl<'a> Machine<'a> {
 
     /// Whether it is still there.
     pub(super) fn check(&mut self) -> Result<()> {
-        match self.child.try_wait().context("look after QEMU")? {
+        match self.child.try_wait().context("cannot check whether QEMU is still running")? {
             Some(_) => Err(self.death()),
             None => Ok(()),
         }
@@ -355,9 +369,9 @@ impl<'a> Machine<'a> {
     pub(super) fn take(&mut self, stood: &Stood) -> Result<Vec<u8>> {
         let file = self.setup.own.join("left");
         let with = json!({ "val": stood.address, "size": stood.bytes, "filename": file });
-        self.ask("memsave", with).context("read the memory of the machine")?;
-        let bytes = fs::read(&file).context("read what the run left")?;
-        fs::remove_file(&file).context("remove what was read")?;
+        self.ask("memsave", with).context("cannot read the VM's memory")?;
+        let bytes = fs::read(&file).context("cannot read the run's result files from the VM")?;
+        fs::remove_file(&file).context("cannot remove the temporary copy of the run's results")?;
         Ok(bytes)
     }
 }
@@ -399,15 +413,18 @@ pub(super) fn version() -> Result<String> {
     // The machine runs this program, and those of this computer.
     if !cfg!(target_arch = "x86_64") {
         return Err(usage(
-            format!("`--exact` needs an x86-64 processor, and this is {}", std::env::consts::ARCH),
-            "leave out `--exact`, or use an x86-64 machine",
+            format!(
+                "`--exact` needs an x86-64 CPU, but this machine is {}",
+                std::env::consts::ARCH
+            ),
+            "run without `--exact`, or use an x86-64 machine",
         ));
     }
     let said = Command::new(QEMU).arg("--version").stdin(Stdio::null()).output();
     let said = said.map_err(|_| {
         usage(
-            format!("`--exact` needs the program `{QEMU}`, which is missing"),
-            "install it: `apt-get install --no-install-recommends qemu-system-x86`",
+            format!("`--exact` needs the program `{QEMU}`, which was not found"),
+            "install QEMU: `apt-get install --no-install-recommends qemu-system-x86`",
         )
     })?;
     let text = String::from_utf8_lossy(&said.stdout);

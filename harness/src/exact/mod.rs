@@ -85,7 +85,7 @@ fn record_from(
     signals: &Signals,
 ) -> Result<()> {
     let own = folder.exact();
-    fs::create_dir(&own).with_context(|| format!("make {}", own.display()))?;
+    fs::create_dir(&own).with_context(|| format!("cannot create {}", own.display()))?;
     let went =
         go(Way { saved, own: &own, orders, branch, log: Log::Record, from: START }, signals)?;
     let files = files_of(&went.left)?;
@@ -135,7 +135,7 @@ pub(crate) fn with_machine<R>(
     let saved = match Saved::of_run(&recording, folder, out) {
         Ok(saved) => saved,
         Err(why) => {
-            stdout::note(&format!("packed without exact replay: {why:#}"));
+            stdout::note(&format!("the archive will not support exact replay: {why:#}"));
             return pack();
         }
     };
@@ -215,9 +215,10 @@ pub(crate) fn hold(
         let way = Way { saved: &saved, own: &own, orders, branch, log: Log::Play, from: PLACE };
         let setup = Setup { gdb: Some(port), ..way.setup()? };
         let mut machine = Machine::start(&setup)?;
-        machine.load(PLACE).context("load the saved moment")?;
+        machine.load(PLACE).context("cannot load the VM snapshot of the requested time")?;
         stdout::note(&format!(
-            "the machine stands still: `gdb -ex 'set remotetimeout 60' -ex 'target remote 127.0.0.1:{port}'`; ctrl-C ends it"
+            "the VM is paused; attach with `gdb -ex 'set remotetimeout 60' -ex 'target remote \
+             127.0.0.1:{port}'`, or press ctrl-C to stop the VM"
         ));
         while signals.wait()? == 0 {
             machine.check()?;
@@ -230,7 +231,7 @@ pub(crate) fn hold(
 
 fn folder_beside(folder: &RunFolder) -> Result<PathBuf> {
     let own = folder.exact().join(format!("play-{}", std::process::id()));
-    fs::create_dir(&own).with_context(|| format!("make {}", own.display()))?;
+    fs::create_dir(&own).with_context(|| format!("cannot create {}", own.display()))?;
     Ok(own)
 }
 
@@ -250,7 +251,8 @@ struct Way<'a> {
 impl<'a> Way<'a> {
     fn setup(&self) -> Result<Setup<'a>> {
         let Way { saved, own, orders, branch, log, .. } = *self;
-        fs::write(own.join("orders"), codec::json(orders)).context("write the orders")?;
+        fs::write(own.join("orders"), codec::json(orders))
+            .context("cannot write the run parameters")?;
         let (saved, seed) = (&*saved.folder, orders.seed);
         Ok(Setup { saved, own, image: None, seed, branch, gdb: None, log, keeps: false })
     }
@@ -265,15 +267,15 @@ fn go(way: Way<'_>, signals: &Signals) -> Result<Went> {
     let setup = way.setup()?;
     let what = if way.log == Log::Play { "played" } else { "recorded" };
     let mut machine = Machine::start(&setup)?;
-    machine.load(way.from).context("load the saved machine")?;
+    machine.load(way.from).context("cannot load the VM snapshot")?;
     let Some(stood) = machine.run(signals, what, None)? else {
         // A kernel that has lost its way stops the machine, too.
-        bail!("the emulated machine stopped too early: {}", machine.last_words());
+        bail!("the VM stopped too early: {}", machine.last_words());
     };
     let left = machine.take(&stood)?;
     machine.end()?;
     for name in ["devices", "orders", "said", "errors"] {
-        fs::remove_file(way.own.join(name)).with_context(|| format!("remove {name}"))?;
+        fs::remove_file(way.own.join(name)).with_context(|| format!("cannot remove {name}"))?;
     }
     Ok(Went { took_ms: u64::try_from(stood.took.as_millis()).unwrap_or(u64::MAX), left })
 }
@@ -287,9 +289,9 @@ pub(crate) fn hidden(what: &str, words: &[OsString]) -> Result<u8> {
         "first" | "second" => guest::live(what == "second"),
         "emulate" => {
             crate::sandbox::enter::die_with_parent()?;
-            Err(Command::new(machine::QEMU).args(words).exec()).context("start QEMU")
+            Err(Command::new(machine::QEMU).args(words).exec()).context("cannot start QEMU")
         }
-        _ => Err(usage(format!("unknown word `{what}`"), "")),
+        _ => Err(usage(format!("unknown argument `{what}`"), "")),
     }
 }
 

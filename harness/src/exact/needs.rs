@@ -62,7 +62,7 @@ pub(crate) fn image(plan: &Plan, program: Option<&Program>) -> Result<Image> {
     }
     // The locale of every node.
     let _ = image.add_tree(Path::new("/usr/lib/locale/C.utf8"), &|_| true);
-    let own = std::env::current_exe().context("find the running program")?;
+    let own = std::env::current_exe().context("cannot find the path of the Squall executable")?;
     add(&mut image, &own)?;
     image.link("/init", &own);
     let tools = TOOLS.iter().filter_map(|name| find_program(name));

@@ -46,14 +46,14 @@ impl Recording {
     pub(crate) fn of(folder: &RunFolder) -> Result<Option<Recording>> {
         let path = folder.exact().join(ABOUT);
         stored::read(&path, FORMAT)
-            .map_err(|error| usage(format!("{}: {error}", path.display()), "make the run again"))
+            .map_err(|error| usage(format!("{}: {error}", path.display()), "record the run again"))
     }
 
     /// What it was recorded with, and how long it takes.
     pub(crate) fn describe(&self) -> String {
         let About { qemu, kernel, .. } = &self.machine;
         format!(
-            "recorded with QEMU {qemu}, Linux {kernel} and seed {}; {:.1} emulated s",
+            "recorded with QEMU {qemu}, Linux {kernel} and seed {}; {:.1} s of VM time",
             self.orders.seed,
             self.took_ms as f64 / 1e3
         )
@@ -68,8 +68,8 @@ impl Recording {
             packed.finish()?;
             fs::remove_file(&plain)
         };
-        pack().context("pack the log")?;
-        stored::write(&folder.join(ABOUT), FORMAT, self).context("write the recording")
+        pack().context("cannot compress the replay log")?;
+        stored::write(&folder.join(ABOUT), FORMAT, self).context("cannot write the recording")
     }
 
     /// Says before it is played why it cannot be the same here.
@@ -77,16 +77,20 @@ impl Recording {
         if qemu != self.machine.qemu {
             return Err(usage(
                 format!(
-                    "this run was recorded with QEMU {}, and here is {qemu}: its log does not play",
+                    "this run was recorded with QEMU {}, and cannot be replayed with the \
+                     installed QEMU {qemu}",
                     self.machine.qemu
                 ),
-                "install that version, or make the run again without `--exact`",
+                "install the QEMU version that recorded the run, or replay without `--exact`",
             ));
         }
         if *machine != self.machine {
             return Err(usage(
-                format!("the saved machine {} is not the one of this run", machine.name),
-                "make the run again without `--exact`",
+                format!(
+                    "the VM snapshot {} differs from the snapshot that this run was recorded with",
+                    machine.name
+                ),
+                "replay the run without `--exact`",
             ));
         }
         Ok(())
@@ -110,11 +114,11 @@ pub(super) fn unpack_log(folder: &Path, to: &Path) -> Result<()> {
     match unpack() {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-            Err(usage("the disk is full", "free some space"))
+            Err(usage("the disk is full", "free some disk space"))
         }
         Err(error) => Err(usage(
-            format!("the log {} is missing or damaged: {error}", from.display()),
-            "copy the run again, or make it again without `--exact`",
+            format!("the replay log {} is missing or corrupt: {error}", from.display()),
+            "copy the run directory again, or replay without `--exact`",
         )),
     }
 }
@@ -147,16 +151,18 @@ pub(super) fn unpack(left: &[u8], folder: &Path) -> Result<()> {
             Err(_) => folder.join(crate::results::EXACT).join(name),
         };
         let parent = path.parent().unwrap_or(folder);
-        fs::create_dir_all(parent).with_context(|| format!("make {}", parent.display()))?;
-        fs::write(&path, bytes).with_context(|| format!("write {}", path.display()))
+        fs::create_dir_all(parent)
+            .with_context(|| format!("cannot create {}", parent.display()))?;
+        fs::write(&path, bytes).with_context(|| format!("cannot write {}", path.display()))
     })
 }
 
 fn each(left: &[u8], take: &mut dyn FnMut(&Path, &[u8]) -> Result<()>) -> Result<()> {
     let mut archive = Archive::new(left);
-    for entry in archive.entries().context("read what the run left")? {
-        let mut entry = entry.context("read what the run left")?;
-        let name: PathBuf = entry.path().context("read a name in it")?.into_owned();
+    for entry in archive.entries().context("cannot read the run's result files")? {
+        let mut entry = entry.context("cannot read the run's result files")?;
+        let name: PathBuf =
+            entry.path().context("cannot read the name of a result file")?.into_owned();
         // Programs under test write into that folder, too.
         let is_plain = name.components().all(|part| matches!(part, Component::Normal(_)));
         let kind = entry.header().entry_type();
@@ -164,7 +170,7 @@ fn each(left: &[u8], take: &mut dyn FnMut(&Path, &[u8]) -> Result<()>) -> Result
             continue;
         }
         let mut bytes = Vec::new();
-        entry.read_to_end(&mut bytes).context("read what the run left")?;
+        entry.read_to_end(&mut bytes).context("cannot read the run's result files")?;
         take(&name, &bytes)?;
     }
     Ok(())

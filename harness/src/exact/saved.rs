@@ -71,8 +71,9 @@ impl Saved {
         let packed = packed_in(run);
         if !packed.is_file() {
             return Err(usage(
-                format!("the saved machine {name} of this run is missing"),
-                "`squall pack RUN` takes it along, where the run was made",
+                format!("the VM snapshot {name} that this run needs is missing"),
+                "run `squall pack RUN` on the machine that recorded the run; the archive includes \
+                 the snapshot",
             ));
         }
         let folder = out.join(FOLDER);
@@ -83,10 +84,10 @@ impl Saved {
             let _ = fs::remove_dir_all(&beside);
             return Err(usage(
                 format!("{}: {error:#}", packed.display()),
-                "copy the packed run again",
+                "copy the run's archive again",
             ));
         }
-        Saved::find(out, name).context("read the saved machine")
+        Saved::find(out, name).context("cannot read the VM snapshot")
     }
 
     /// The machine of a recorded run at a moment: `at_ms` of its own clock. The run is played up to
@@ -115,7 +116,7 @@ impl Saved {
         let there = folder.join(&name);
         let made = make_at(&beside, &first, recording, run, at_ms, signals).and_then(|()| {
             stored::write(&beside.join("machine.json"), FORMAT, &about)
-                .context("name the moment")?;
+                .context("cannot write the VM snapshot's machine.json")?;
             keep(&beside, &there)
         });
         if made.is_err() {
@@ -145,9 +146,10 @@ impl Saved {
         let (release, squall) = (kernel.release.clone(), crate::build::ID.into());
         let about = About { name: name.clone(), qemu, kernel: release, squall };
         let folder = out.join(FOLDER);
-        fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
+        fs::create_dir_all(&folder)
+            .with_context(|| format!("cannot create {}", folder.display()))?;
         need_space(&folder)?;
-        stdout::note("the emulated machine is started for the first time with these programs");
+        stdout::note("booting the VM for the first time with these programs");
         // Another process may make the same one at this moment.
         let beside = folder.join(format!(".{name}-{}", std::process::id()));
         let made = make(&beside, &image, &kernel, &about, signals);
@@ -172,21 +174,22 @@ fn keep(beside: &Path, there: &Path) -> Result<()> {
         true => fs::remove_dir_all(beside),
         false => Err(error),
     });
-    named.with_context(|| format!("name {}", there.display()))
+    named.with_context(|| format!("cannot move the VM snapshot to {}", there.display()))
 }
 
 fn need_space(folder: &Path) -> Result<()> {
-    let space = statvfs(folder).with_context(|| format!("look at {}", folder.display()))?;
+    let space = statvfs(folder)
+        .with_context(|| format!("cannot determine the free disk space in {}", folder.display()))?;
     let free_mib = (space.blocks_available() * space.fragment_size()) >> 20;
     if free_mib >= SPACE_MIB {
         return Ok(());
     }
     Err(usage(
         format!(
-            "an emulated machine needs {SPACE_MIB} MB of disk, and {} has {free_mib} MB left",
+            "the VM needs {SPACE_MIB} MB of disk space, but {} has only {free_mib} MB free",
             folder.display()
         ),
-        "free some space, or choose another disk with `--out DIR`",
+        "free some disk space, or choose a directory on another disk with `--out DIR`",
     ))
 }
 
@@ -197,11 +200,11 @@ fn make(
     about: &About,
     signals: &Signals,
 ) -> Result<()> {
-    let cannot_write = || format!("write to {}", folder.display());
+    let cannot_write = || format!("cannot write to {}", folder.display());
     fs::create_dir(folder).with_context(cannot_write)?;
     let files = folder.join("files");
     image.write(&mut BufWriter::new(File::create(&files).with_context(cannot_write)?))?;
-    fs::copy(&kernel.image, folder.join("kernel")).context("copy the kernel")?;
+    fs::copy(&kernel.image, folder.join("kernel")).context("cannot copy the kernel image")?;
     disk::write(&folder.join("devices")).with_context(cannot_write)?;
     for name in ["orders", "nothing"] {
         fs::write(folder.join(name), "-").with_context(cannot_write)?;
@@ -217,7 +220,7 @@ fn make(
         keeps: true,
     };
     let mut machine = Machine::start(&first)?;
-    machine.run(signals, "first start", None)?;
+    machine.run(signals, "first boot", None)?;
     machine.save(START)?;
     machine.end()?;
     // A state knows its place in the log. Loaded and saved again, it belongs to the beginning.
@@ -242,10 +245,11 @@ fn make_at(
     at_ms: u64,
     signals: &Signals,
 ) -> Result<()> {
-    fs::create_dir(folder).with_context(|| format!("make {}", folder.display()))?;
+    fs::create_dir(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     carry::copy(&first.folder, folder)?;
     unpack_log(&run.exact(), &folder.join("log"))?;
-    fs::write(folder.join("orders"), codec::json(&recording.orders)).context("write the orders")?;
+    fs::write(folder.join("orders"), codec::json(&recording.orders))
+        .context("cannot write the run parameters")?;
     let play = Setup {
         saved: folder,
         own: folder,
@@ -258,11 +262,11 @@ fn make_at(
     };
     let mut machine = Machine::start(&play)?;
     machine.load(START)?;
-    if machine.run(signals, "played to that moment", Some(at_ms))?.is_some() {
+    if machine.run(signals, "replaying up to the requested time", Some(at_ms))?.is_some() {
         return Err(usage(
-            "the run ends before that moment",
+            "the run ends before the requested time",
             format!(
-                "it takes {:.1} s, counted from the first operation",
+                "choose an earlier time: the run lasts {:.1} s, counted from the first operation",
                 recording.took_ms as f64 / 1e3
             ),
         ));
@@ -274,9 +278,10 @@ fn make_at(
     machine.load(PLACE)?;
     machine.save(START)?;
     machine.end()?;
-    forget_log(&folder.join("devices")).context("make the moment the beginning of a log")?;
+    forget_log(&folder.join("devices"))
+        .context("cannot start a new replay log at the requested time")?;
     for name in ["log", "orders", "said", "console", "errors"] {
-        fs::remove_file(folder.join(name)).with_context(|| format!("remove {name}"))?;
+        fs::remove_file(folder.join(name)).with_context(|| format!("cannot remove {name}"))?;
     }
     Ok(())
 }
@@ -300,8 +305,9 @@ fn forget_log(devices: &Path) -> Result<()> {
         Some((offset, from..to))
     });
     // The other state stands further on, within the log that was played.
-    let (_, first) =
-        places.min_by_key(|(offset, _)| *offset).context("it has no place in a log")?;
+    let (_, first) = places
+        .min_by_key(|(offset, _)| *offset)
+        .context("the VM snapshot has no position in a replay log")?;
     bytes[first].fill(0);
     fs::write(devices, bytes)?;
     Ok(())

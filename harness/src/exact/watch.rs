@@ -51,14 +51,12 @@ impl Watch {
             self.worked = (share, now);
         }
         let place =
-            at_s.map_or("before the run began".into(), |at_s| format!("after {at_s} emulated s"));
+            at_s.map_or("before the run began".into(), |at_s| format!("after {at_s} s of VM time"));
         if now.duration_since(self.worked.1) > REST_BOUND {
-            return Some(format!(
-                "the emulated machine waits for something that never comes, {place}"
-            ));
+            return Some(format!("the VM hung (idle and making no progress) {place}"));
         }
         let is_lost = used.saturating_sub(self.then) > SECOND_CPU_BOUND;
-        is_lost.then(|| format!("the emulated clock stands still, {place}"))
+        is_lost.then(|| format!("the VM's clock stopped advancing {place}"))
     }
 }
 
@@ -103,10 +101,10 @@ mod tests {
         let mut rests = new();
         assert_eq!(rests.judge(Some(3), had(1, 0), start + s(1)), None);
         let why = rests.judge(Some(3), had(1, 4), start + s(62)).unwrap();
-        assert!(why.ends_with("never comes, after 3 emulated s"), "{why}");
+        assert!(why.ends_with("no progress) after 3 s of VM time"), "{why}");
         let mut lost = new();
         assert_eq!(lost.judge(None, had(119, 0), start + s(30)), None);
         let why = lost.judge(None, had(121, 0), start + s(31)).unwrap();
-        assert!(why.contains("stands still, before the run began"), "{why}");
+        assert!(why.contains("stopped advancing before the run began"), "{why}");
     }
 }

@@ -42,9 +42,11 @@ impl Machine {
             ("Squall", &self.squall, &run.squall),
             ("kernel", &self.kernel, &run.kernel),
             ("architecture", &self.architecture, &run.architecture),
-            ("processors", &self.processors.to_string(), &run.processors.to_string()),
+            ("CPUs", &self.processors.to_string(), &run.processors.to_string()),
         ];
         let differ = facts.into_iter().filter(|(_, here, there)| here != there);
-        differ.map(|(name, here, there)| format!("{name} {here} here, {there} there")).collect()
+        differ
+            .map(|(name, here, there)| format!("{name}: {here} here, {there} in the original run"))
+            .collect()
     }
 }

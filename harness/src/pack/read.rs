@@ -46,15 +46,18 @@ pub(crate) fn is_packed(path: &Path) -> bool {
 /// A usage error, if neither a plan nor a history is left in it, or a newer Squall made it.
 pub(crate) fn unpack(file: &Path, out: &Path) -> Result<Unpacked> {
     let refuse = |what: String| usage(format!("{}: {what}", file.display()), "");
-    let opened = File::open(file).map_err(|error| refuse(format!("cannot read it: {error}")))?;
+    let opened =
+        File::open(file).map_err(|error| refuse(format!("cannot read the archive: {error}")))?;
     let mut archive = Archive::new(GzDecoder::new(BufReader::new(opened)));
     let mut unpacking = Unpacking::default();
     let ended = unpacking.take_all(&mut archive, out);
     if let Some(list) = unpacking.list.as_ref().filter(|list| list.squall_pack > FORMAT) {
         let format = list.squall_pack;
         unpacking.discard();
-        let message =
-            format!("a newer Squall packed it (format {format}, this one reads {FORMAT})");
+        let message = format!(
+            "the archive was written by a newer version of Squall (format {format}; this \
+                 version reads format {FORMAT})"
+        );
         return Err(refuse(message));
     }
     if let Some(folder) = unpacking.again.take() {
@@ -62,15 +65,15 @@ pub(crate) fn unpack(file: &Path, out: &Path) -> Result<Unpacked> {
     }
     let Some(folder) = unpacking.folder.clone() else {
         let why = ended.err().map(|error| format!(": {error:#}")).unwrap_or_default();
-        return Err(refuse(format!("this is not a packed run{why}")));
+        return Err(refuse(format!("this file is not an archive written by `squall pack`{why}")));
     };
     if let Err(error) = ended {
-        unpacking.faults.push(format!("it ends too early or is damaged: {error:#}"));
+        unpacking.faults.push(format!("the archive is truncated or corrupt: {error:#}"));
     }
     unpacking.compare(&folder);
     if ![folder.plan(), folder.replay(), folder.history()].iter().any(|path| path.is_file()) {
         unpacking.discard();
-        return Err(refuse("neither a plan nor a history is left in this packed run".into()));
+        return Err(refuse("the archive contains neither a plan nor a history".into()));
     }
     Ok(Unpacked { folder, faults: unpacking.faults })
 }
@@ -88,24 +91,31 @@ struct Unpacking {
 
 impl Unpacking {
     fn take_all(&mut self, archive: &mut Archive<impl Read>, out: &Path) -> Result<()> {
-        for entry in archive.entries().context("read the archive")? {
-            let mut entry = entry.context("read the archive")?;
-            let path = entry.path().context("read the archive")?.into_owned();
+        for entry in archive.entries().context("cannot read the archive")? {
+            let mut entry = entry.context("cannot read the archive")?;
+            let path = entry.path().context("cannot read the archive")?.into_owned();
             let Some((run, name)) = inside(&path) else {
-                self.faults.push(format!("left out `{}`: it is not below the run", path.display()));
+                self.faults.push(format!(
+                    "skipped `{}`: the path is outside the run directory",
+                    path.display()
+                ));
                 continue;
             };
             if entry.header().entry_type().is_dir() {
                 continue;
             }
             if !entry.header().entry_type().is_file() {
-                self.faults.push(format!("left out `{}`: it is not a plain file", name.display()));
+                self.faults.push(format!("skipped `{}`: not a regular file", name.display()));
                 continue;
             }
             if name == Path::new(LIST) {
                 let mut text = String::new();
-                entry.take(LIST_BYTES_MAX).read_to_string(&mut text).context("read its list")?;
-                let list: List = codec::from_json(&text).context("read its list")?;
+                entry
+                    .take(LIST_BYTES_MAX)
+                    .read_to_string(&mut text)
+                    .context("cannot read the archive's file list")?;
+                let list: List =
+                    codec::from_json(&text).context("cannot read the archive's file list")?;
                 if list.squall_pack > FORMAT {
                     self.list = Some(list);
                     return Ok(());
@@ -131,17 +141,18 @@ impl Unpacking {
         }
         let root = self.folder.as_ref().expect("it was made above").root();
         self.files += 1;
-        anyhow::ensure!(self.files <= FILES_MAX, "it has more than {FILES_MAX} files");
+        anyhow::ensure!(self.files <= FILES_MAX, "the archive has more than {FILES_MAX} files");
         let to = root.join(name);
         let parent = to.parent().unwrap_or(root);
-        fs::create_dir_all(parent).with_context(|| format!("make {}", parent.display()))?;
+        fs::create_dir_all(parent)
+            .with_context(|| format!("cannot create {}", parent.display()))?;
         let file = OpenOptions::new().write(true).create_new(true).open(&to);
-        let mut file = file.with_context(|| format!("write {}", to.display()))?;
+        let mut file = file.with_context(|| format!("cannot write {}", to.display()))?;
         let left = BYTES_MAX - self.bytes;
         let copied = io::copy(&mut from.take(left), &mut file)
-            .with_context(|| format!("unpack `{}`", name.display()))?;
+            .with_context(|| format!("cannot extract `{}`", name.display()))?;
         self.bytes += copied;
-        anyhow::ensure!(copied < left, "it has more than {} GB", BYTES_MAX >> 30);
+        anyhow::ensure!(copied < left, "the archive's contents exceed {} GB", BYTES_MAX >> 30);
         Ok(())
     }
 
@@ -156,7 +167,7 @@ impl Unpacking {
             let length = fs::metadata(&path).map(|data| data.len()).ok().filter(|_| is_inside);
             let what = match length {
                 None => "missing",
-                Some(length) if length < entry.bytes => "cut off",
+                Some(length) if length < entry.bytes => "truncated",
                 Some(_) if sha256(&path).ok().as_ref() != Some(&entry.sha256) => "altered",
                 Some(_) => continue,
             };

@@ -64,7 +64,8 @@ fn of_a_file_that_was_cut_off_the_first_part_is_used() {
     fs::write(&file, &whole[..whole.len() / 2]).unwrap();
     let there = unpack(&file, &home.path().join("elsewhere")).unwrap();
     let faults = there.faults.join("\n");
-    for words in ["ends too early", "cut off: history.jsonl", "missing: nodes/n1/trace.jsonl"] {
+    let missing = "missing: nodes/n1/trace.jsonl";
+    for words in ["truncated or corrupt", "truncated: history.jsonl", missing] {
         assert!(faults.contains(words), "{words}: {faults}");
     }
     let (all, part) = (fs::read(folder.history()).unwrap(), there.folder.history());
@@ -138,7 +139,7 @@ fn what_was_altered_or_made_by_others_is_said() {
     let list = r#"{"squall_pack": 9, "run": "r", "files": []}"#;
     archive(&file, &[("r/pack.json", EntryType::Regular, list)]);
     let newer = unpack(&file, &out).unwrap_err();
-    assert!(newer.to_string().contains("a newer Squall packed it (format 9"), "{newer:#}");
+    assert!(newer.to_string().contains("a newer version of Squall (format 9"), "{newer:#}");
     archive(&file, &[("photos/cat.jpg", EntryType::Regular, "a cat")]);
     let foreign = unpack(&file, &out).unwrap_err();
     assert_eq!(of_error(&foreign), USAGE);

@@ -36,7 +36,7 @@ const LEFT_OUT: [&str; 4] = ["data", "disks", "pcap", "history.sqh"];
 /// # Errors
 /// If a file of the run cannot be read, or the archive cannot be written.
 pub(crate) fn pack(folder: &RunFolder, to: &Path) -> Result<u64> {
-    let cannot_write = || format!("write {}", to.display());
+    let cannot_write = || format!("cannot write {}", to.display());
     let list = list(folder)?;
     let beside = PathBuf::from(format!("{}.part", to.display()));
     let file = File::create(&beside).with_context(cannot_write)?;
@@ -53,12 +53,14 @@ pub(crate) fn pack(folder: &RunFolder, to: &Path) -> Result<u64> {
 
 fn list(folder: &RunFolder) -> Result<List> {
     let mut names = Vec::new();
-    collect(folder.root(), Path::new(""), &mut names).context("list the files of the run")?;
+    collect(folder.root(), Path::new(""), &mut names)
+        .context("cannot list the files of the run")?;
     let place = |name: &String| FIRST.iter().position(|first| first == name);
     names.light_sort_by_key(|name| (place(name).unwrap_or(FIRST.len()), name.clone()));
     let entry = |name: String| {
         let path = folder.root().join(&name);
-        let bytes = fs::metadata(&path).with_context(|| format!("read {}", path.display()))?.len();
+        let bytes =
+            fs::metadata(&path).with_context(|| format!("cannot read {}", path.display()))?.len();
         Ok(Entry { sha256: sha256(&path)?, name, bytes })
     };
     let files = names.into_iter().map(entry).collect::<Result<Vec<_>>>()?;
@@ -93,14 +95,17 @@ fn write(folder: &RunFolder, list: &List, file: File) -> Result<()> {
         header.set_size(bytes);
         header.set_mode(0o644);
         let path = Path::new(&list.run).join(name);
-        archive.append_data(&mut header, path, content).with_context(|| format!("pack {name}"))
+        archive
+            .append_data(&mut header, path, content)
+            .with_context(|| format!("cannot add {name} to the archive"))
     };
     add(LIST, text.len() as u64, &mut text.as_bytes())?;
     for Entry { name, bytes, .. } in &list.files {
         let path = folder.root().join(name);
-        let mut content = File::open(&path).with_context(|| format!("read {}", path.display()))?;
+        let mut content =
+            File::open(&path).with_context(|| format!("cannot read {}", path.display()))?;
         add(name, *bytes, &mut content)?;
     }
-    let mut file = archive.into_inner()?.finish().context("end the archive")?;
-    file.flush().and_then(|()| file.sync_all()).context("end the archive")
+    let mut file = archive.into_inner()?.finish().context("cannot finish the archive")?;
+    file.flush().and_then(|()| file.sync_all()).context("cannot finish the archive")
 }

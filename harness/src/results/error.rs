@@ -28,7 +28,7 @@ pub enum ResultsError {
         out_dir: PathBuf,
     },
     /// A folder that holds no history.
-    #[error("`{path}` is not a run folder: it has no history.jsonl", path = path.display())]
+    #[error("`{path}` is not a run directory: it has no history.jsonl", path = path.display())]
     NotARun {
         /// The folder.
         path: PathBuf,
@@ -47,7 +47,7 @@ pub enum ResultsError {
 fn missing(path: &Path, out_dir: &Path) -> String {
     match path == Path::new(super::LATEST) {
         true => format!("there is no `latest` run in `{}`", out_dir.display()),
-        false => format!("there is no file, folder or run `{}`", path.display()),
+        false => format!("no file, directory or run named `{}` exists", path.display()),
     }
 }
 
@@ -78,11 +78,11 @@ impl ResultsError {
     pub fn hint(&self) -> String {
         match self {
             ResultsError::NotWritable { .. } => {
-                "choose a folder that you can write with `--out DIR`".into()
+                "choose a writable directory with `--out DIR`".into()
             }
             ResultsError::NotFound { out_dir, .. } => {
                 format!(
-                    "name a run folder or a history file; this folder holds the runs: `{}`",
+                    "specify a run directory or a history file; runs are stored in `{}`",
                     out_dir.display()
                 )
             }
@@ -90,9 +90,12 @@ impl ResultsError {
                 let plans = ["replay.json", "plan.json"].map(|name| path.join(name));
                 match plans.into_iter().find(|plan| plan.is_file()) {
                     Some(plan) => {
-                        format!("its plan can be run again: `squall run --plan {}`", plan.display())
+                        format!(
+                            "to rerun the plan in this directory, use `squall run --plan {}`",
+                            plan.display()
+                        )
                     }
-                    None => "name a run folder or a history file".into(),
+                    None => "specify a run directory or a history file".into(),
                 }
             }
             ResultsError::Io { .. } => "check whether the disk is full or failing".into(),
@@ -105,6 +108,6 @@ pub(crate) fn results_error(error: ResultsError) -> anyhow::Error {
     if error.is_usage() {
         usage(error.to_string(), error.hint())
     } else {
-        anyhow::Error::new(error).context("use the results folder")
+        anyhow::Error::new(error).context("cannot use the results directory")
     }
 }

@@ -42,7 +42,7 @@ impl RunFolder {
             if renamed != text
                 && let Err(error) = super::store::replace(&path, &renamed)
             {
-                tracing::warn!(%error, "a report names the place where its run was made");
+                tracing::warn!(%error, "cannot update the paths in a report after moving its run directory");
             }
         }
     }

@@ -58,7 +58,8 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path, name: &str) -> io::Result<O
     let format = value.get(name).map_or(Some(FORMAT), Value::as_u64);
     if format != Some(FORMAT) {
         let format = &value[name];
-        let why = format!("`{name}` is {format}, and this release reads {FORMAT}");
+        let why =
+            format!("`{name}` is {format}, but this version of Squall reads only format {FORMAT}");
         return Err(io::Error::new(ErrorKind::InvalidData, why));
     }
     Ok(Some(codec::from_value(&value)?))
@@ -89,6 +90,6 @@ mod tests {
         assert_eq!(read().unwrap(), Some(Kept { runs: 3 }));
         std::fs::write(&path, r#"{"squall_rate":2,"runs":3}"#).unwrap();
         let why = read().unwrap_err().to_string();
-        assert_eq!(why, "`squall_rate` is 2, and this release reads 1");
+        assert_eq!(why, "`squall_rate` is 2, but this version of Squall reads only format 1");
     }
 }

@@ -39,7 +39,7 @@ fn judged(plan: &Plan) -> Result<(SimReport, Judgement), String> {
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
         Err(format!("the simulation panicked: {}", text.unwrap_or_default()))
     })?;
-    let judgement = report.judgement.take().ok_or("the run was not judged")?;
+    let judgement = report.judgement.take().ok_or("the run could not be checked")?;
     Ok((report, judgement))
 }
 

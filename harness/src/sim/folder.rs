@@ -17,7 +17,7 @@ use crate::results::RunFolder;
 pub(crate) fn fill(folder: &RunFolder, plan: &Plan) -> Result<()> {
     let played = played(plan, &Options::default(), true).map_err(anyhow::Error::msg)?;
     let write = |path: std::path::PathBuf, bytes: &[u8]| {
-        fs::write(&path, bytes).with_context(|| format!("write {}", path.display()))
+        fs::write(&path, bytes).with_context(|| format!("cannot write {}", path.display()))
     };
     write(folder.plan(), simulated(plan).to_json().as_bytes())?;
     write(folder.history(), &played.lines)?;
@@ -26,7 +26,7 @@ pub(crate) fn fill(folder: &RunFolder, plan: &Plan) -> Result<()> {
         let path = node.trace();
         let written = fs::create_dir_all(node.root())
             .and_then(|()| log.write_lines(&mut BufWriter::new(File::create(&path)?)));
-        written.with_context(|| format!("write {}", path.display()))?;
+        written.with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(())
 }

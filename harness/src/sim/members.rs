@@ -107,7 +107,7 @@ impl<S: Store> Play<'_, S> {
             changing: standing.changing,
         };
         if request.holds(&name, &list) {
-            question.said = format!("{name} shows it");
+            question.said = format!("the leader {name} reports the requested state");
             return self.request_ends(number, true);
         }
         let Some(body) = body_of(&request.rest(&list)) else {
@@ -143,10 +143,14 @@ impl<S: Store> Play<'_, S> {
         let leader = question.request.take().map(|(_, leader)| leader).unwrap_or_default();
         let is_done = matches!(answer, Answer::Members { .. } | Answer::Transferred { .. });
         question.said = match answer {
-            Answer::Members { .. } | Answer::Transferred { .. } => format!("{leader} did it"),
+            Answer::Members { .. } | Answer::Transferred { .. } => {
+                format!("{leader} carried out the request")
+            }
             Answer::Failed { kind, message, .. } => format!("{leader} refused: {kind}: {message}"),
-            Answer::Unknown { kind, message } => format!("{leader} did not say: {kind}: {message}"),
-            other => format!("{leader} did not say: it answered {other:?}"),
+            Answer::Unknown { kind, message } => {
+                format!("{leader} did not confirm the request: {kind}: {message}")
+            }
+            other => format!("{leader} did not confirm the request: unexpected response {other:?}"),
         };
         if is_done {
             self.request_ends(number, true);
@@ -164,8 +168,10 @@ impl<S: Store> Play<'_, S> {
             return;
         };
         if let Some((_, leader)) = question.request.take() {
-            question.said =
-                format!("{leader} did not say: no answer in {} ms", ASK_TIMEOUT.as_millis());
+            question.said = format!(
+                "{leader} did not confirm the request: no response within {} ms",
+                ASK_TIMEOUT.as_millis()
+            );
         }
         self.call_at(self.cluster.now_ns() + ns(PAUSE), Timer::Ask(number));
     }

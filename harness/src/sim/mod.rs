@@ -110,7 +110,7 @@ fn played(plan: &Plan, options: &Options, has_lines: bool) -> Result<Played, Str
 }
 
 fn no_core(system: &str) -> String {
-    format!("`{system}` cannot be simulated: only Squall's own stores can")
+    format!("`{system}` cannot be simulated: the simulator supports only Squall's built-in stores")
 }
 
 /// Whether a system can be simulated, by its name.
@@ -136,13 +136,13 @@ pub(crate) fn check(plan: &Plan) -> Result<(), String> {
         (plan.has_latency(), "a topology with latencies"),
         (plan.balancer, "a load balancer"),
         (plan.overlay.is_some(), "an overlay network"),
-        (plan.pcap, "packets to capture"),
+        (plan.pcap, "packet capture"),
     ];
     if !has_core(plan.system.name()) {
         return Err(no_core(plan.system.name()));
     }
     match asked.into_iter().find(|(is_asked, _)| *is_asked) {
-        Some((_, what)) => Err(format!("a simulated cluster does not have {what}")),
+        Some((_, what)) => Err(format!("the simulator does not support {what}")),
         None => Ok(()),
     }
 }

@@ -127,7 +127,7 @@ impl<S: Store> Play<'_, S> {
             (Purpose::Inject(place), None) => {
                 let probe = proofs.into_iter().next();
                 let probe = probe
-                    .map_or(json!({"ok": false, "reason": "nothing changed"}), |proof| {
+                    .map_or(json!({"ok": false, "reason": "the fault changed nothing"}), |proof| {
                         codec::value(&proof)
                     });
                 self.applied(place, probe);
@@ -135,7 +135,7 @@ impl<S: Store> Play<'_, S> {
             (Purpose::Inject(place), Some(answered)) => {
                 let injection = &self.plan.schedule[place];
                 let reason = format!(
-                    "{}; undone when its time is over, in case it happens later",
+                    "{}; the fault will still be healed on schedule, in case it takes effect later",
                     answered.said
                 );
                 self.stage(
@@ -153,7 +153,7 @@ impl<S: Store> Play<'_, S> {
             (Purpose::Heal(place), _) => {
                 let probe = match proofs.into_iter().next() {
                     Some(proof) => json!({"ok": true, "proof": codec::value(&proof)}),
-                    None => json!({"ok": true, "reason": "nothing is to be healed"}),
+                    None => json!({"ok": true, "reason": "there is nothing to heal"}),
                 };
                 self.healed(place, probe);
             }
@@ -261,7 +261,7 @@ impl<S: Store> Play<'_, S> {
                 self.find(&Finding::Exit {
                     node: name.clone(),
                     expected: true,
-                    status: "killed, and its power lost".into(),
+                    status: "killed by a simulated power loss".into(),
                     log_tail: Vec::new(),
                 });
             }
@@ -281,7 +281,7 @@ impl<S: Store> Play<'_, S> {
     /// which links are cut.
     fn probe(&self, does_something: bool) -> Value {
         if !does_something {
-            return json!({"ok": false, "reason": "nothing changed"});
+            return json!({"ok": false, "reason": "the fault changed nothing"});
         }
         let wanted = self.nemesis.world.desired();
         let unlike = self.names.iter().find(|name| {
@@ -329,28 +329,34 @@ fn signed(ns: u64) -> i64 {
 /// Why a simulated cluster cannot suffer it; `None` if it can.
 pub(super) fn refusal(injection: &Injection) -> Option<&'static str> {
     match injection.fault.mechanism() {
-        _ if injection.fault.pulse().is_some() => Some("simulated faults do not pulse"),
+        _ if injection.fault.pulse().is_some() => {
+            Some("the simulator does not support pulsed faults")
+        }
         _ if injection.fault.info().is_by_domain() => {
-            Some("simulated nodes are in no rack or zone")
+            Some("simulated nodes have no racks or zones")
         }
         _ if injection.fault.takes_spares() > 0 => Some("a simulated cluster has no spare nodes"),
         _ if matches!(injection.fault, Fault::Secede(_)) => {
-            Some("only the newest simulated leader can be asked to change the members")
+            Some("the simulator can send membership changes only to the latest leader")
         }
-        _ if injection.when.is_some() => Some("simulated faults wait for a time, not for an event"),
+        _ if injection.when.is_some() => {
+            Some("the simulator triggers faults only by time, not by events")
+        }
         Mechanism::Cuts
         | Mechanism::Life
         | Mechanism::Motion
         | Mechanism::Clocks
         | Mechanism::System => None,
-        Mechanism::Links => Some("simulated links are good or cut, not degraded"),
-        Mechanism::Limits => Some("simulated nodes have no processor or memory to limit"),
+        Mechanism::Links => Some("simulated network links can be cut, but not degraded"),
+        Mechanism::Limits => Some("the simulator does not support CPU or memory limits"),
         Mechanism::Disks => {
-            Some("simulated disks lose power with their node, and do not fail alone")
+            Some("the simulator supports no disk faults other than the power loss of a whole node")
         }
-        Mechanism::Certificates => Some("simulated nodes speak no TLS"),
-        Mechanism::Balancer => Some("simulated clients are next to every node, without a balancer"),
-        _ => Some("it cannot be simulated"),
+        Mechanism::Certificates => Some("simulated nodes do not use TLS"),
+        Mechanism::Balancer => {
+            Some("simulated clients connect directly to the nodes, without a load balancer")
+        }
+        _ => Some("the simulator does not support this fault"),
     }
 }
 

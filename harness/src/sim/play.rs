@@ -293,7 +293,7 @@ impl<S: Store> Play<'_, S> {
             at: when.into(),
             ok,
             after_ms: 0,
-            reason: (!ok).then(|| "it does not run".into()),
+            reason: (!ok).then(|| "the node is not running".into()),
             log_tail: Vec::new(),
         });
     }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use squall_checker::verdict::Verdict;
 
 use crate::report::words::{count, plural, shown};
-use crate::results::coverage::{Coverage, rare_states};
+use crate::results::coverage::{Coverage, describe_rare, rare_states};
 use crate::sim::explore::Outcome;
 use crate::statistics::{rate_at_most, wilson};
 
@@ -136,7 +136,7 @@ pub(crate) fn text(explored: &Explored) -> String {
     let mut text = String::new();
     let (runs, groups) = (explored.runs(), explored.groups.len() as u64);
     let found =
-        if groups == 0 { "no violation".into() } else { plural(groups, "different failure") };
+        if groups == 0 { "no violation".into() } else { plural(groups, "distinct failure") };
     let verdict = explored.verdict().to_string().to_uppercase();
     let _ = writeln!(text, "{verdict}  {found} in {}", plural(runs, "simulated run"));
     let decided = explored.valid + explored.invalid();
@@ -145,19 +145,19 @@ pub(crate) fn text(explored: &Explored) -> String {
         let _ = writeln!(text, "  {}\n    {}", shown(name), shown(&hits.message));
         let _ = writeln!(
             text,
-            "    seen in {}: {} to {} at 95 %",
+            "    seen in {} (95 % confidence interval: {} to {} of runs)",
             plural(hits.hits, "run"),
             percent(from),
             percent(to)
         );
         let _ =
-            writeln!(text, "    repeat it: `{} --runs 1 --seed {}`", explored.command, hits.seed);
+            writeln!(text, "    reproduce: `{} --runs 1 --seed {}`", explored.command, hits.seed);
         if !hits.more.is_empty() {
             let seeds: Vec<String> = hits.more.iter().map(ToString::to_string).collect();
-            let _ = writeln!(text, "    more seeds: {}", seeds.join(", "));
+            let _ = writeln!(text, "    other failing seeds: {}", seeds.join(", "));
         }
         if let Some(folder) = &hits.folder {
-            let _ = writeln!(text, "    its folder: {}", shown(folder));
+            let _ = writeln!(text, "    run directory: {}", shown(folder));
         }
     }
     text.push('\n');
@@ -172,15 +172,18 @@ fn facts(explored: &Explored, decided: u64) -> Vec<String> {
     if explored.groups.is_empty() && decided > 0 {
         let bound = rate_at_most(0, small(decided));
         let runs = plural(decided, "run");
-        facts.push(format!("no violation in {runs}: below {} per run at 95 %", percent(bound)));
+        facts.push(format!(
+            "no violation in {runs}; with 95 % confidence, the violation rate per run is below {}",
+            percent(bound)
+        ));
     }
     for (why, runs) in &explored.undecided {
-        facts.push(format!("proved nothing: {} ({})", plural(*runs, "run"), shown(why)));
+        facts.push(format!("inconclusive: {} ({})", plural(*runs, "run"), shown(why)));
     }
     facts.extend(effects(&explored.system, &explored.faults, &explored.rare));
     let seconds = explored.began.elapsed().as_secs_f64().max(0.001);
     let speed = explored.runs() as f64 / seconds;
-    facts.push(format!("{speed:.1} runs per second, in {seconds:.0} s"));
+    facts.push(format!("took {seconds:.0} s ({speed:.1} runs per second)"));
     facts
 }
 
@@ -197,12 +200,16 @@ pub(crate) fn effects(
     let faults = if faults.is_empty() { "none".to_owned() } else { list(faults) };
     let mut lines = vec![format!("faults that took effect: {faults}")];
     if !rare.is_empty() {
-        lines.push(format!("runs that reached: {}", list(rare)));
+        let reached = rare
+            .iter()
+            .map(|(state, runs)| format!("{} ({})", describe_rare(state), plural(*runs, "run")));
+        lines.push(format!("rare states reached: {}", reached.collect::<Vec<_>>().join(", ")));
     }
     let states = rare_states(system).iter().copied();
-    let never: Vec<&str> = states.filter(|state| !rare.contains_key(*state)).collect();
+    let never: Vec<&str> =
+        states.filter(|state| !rare.contains_key(*state)).map(describe_rare).collect();
     if !never.is_empty() {
-        lines.push(format!("never reached: {}", never.join(", ")));
+        lines.push(format!("rare states never reached: {}", never.join(", ")));
     }
     lines
 }
@@ -241,10 +248,10 @@ mod tests {
         (10..507).for_each(|number| explored.take(number, number, outcome(Verdict::Valid)));
         let text = text(&explored);
         for part in [
-            "INVALID  1 different failure in 500 simulated runs",
-            "seen in 3 runs: 0.20 % to 1.7 % at 95 %",
+            "INVALID  1 distinct failure in 500 simulated runs",
+            "seen in 3 runs (95 % confidence interval: 0.20 % to 1.7 % of runs)",
             "`squall sim raft --runs 1 --seed 22`",
-            "more seeds: 44, 99",
+            "other failing seeds: 44, 99",
             "faults that took effect: kill 1 500",
             "never reached: two candidates at once",
         ] {
@@ -261,6 +268,8 @@ mod tests {
         assert_eq!(explored.verdict(), Verdict::Unknown);
         explored.take(99, 99, outcome(Verdict::Valid));
         assert_eq!(explored.verdict(), Verdict::Valid);
-        assert!(text(&explored).contains("no violation in 99 runs: below 3.0 % per run at 95 %"));
+        let bound = "no violation in 99 runs; with 95 % confidence, the violation rate per run is \
+                     below 3.0 %";
+        assert!(text(&explored).contains(bound));
     }
 }

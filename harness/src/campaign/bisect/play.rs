@@ -53,7 +53,7 @@ pub(crate) enum Bisected {
 /// If a revision is unknown, git refuses, or runs cannot be started.
 pub(crate) fn play(options: &Options) -> Result<Bisected> {
     let revisions = revisions(&options.repository, &options.good, &options.bad)?;
-    stdout::note(&format!("{} revisions", revisions.len()));
+    stdout::note(&format!("bisecting {} revisions", revisions.len()));
     let trials = Trials::new(&options.to, Vec::new(), options.wanted.clone())?;
     let tree =
         Tree::create(&options.repository, &options.to, &options.build, options.program.as_deref())?;
@@ -107,8 +107,10 @@ impl Player<'_> {
             }
             if self.trials.runs >= RUNS_FIRST && hits < HITS_FIRST {
                 let runs = self.trials.runs;
-                let what =
-                    format!("the bad revision showed it in {hits} of {runs} runs: too rarely");
+                let what = format!(
+                    "the violation reproduced in only {hits} of {runs} runs of the bad \
+                         revision, which is too rare to bisect"
+                );
                 return Ok(Bisected::NotBad(what));
             }
         }
@@ -136,7 +138,7 @@ impl Player<'_> {
         let name = revision.name();
         if self.at_hand != Some(place) {
             self.at_hand = None;
-            stdout::note(&format!("builds {name}"));
+            stdout::note(&format!("building {name}"));
             match self.tree.build(&revision, &self.plan.system, self.trials.signals())? {
                 Built::Interrupted => return Ok(Step::Interrupted),
                 Built::Not(why) => return Ok(self.skip(place, why)),
@@ -155,14 +157,14 @@ impl Player<'_> {
             }
             self.search.take(place, trial.seen == Seen::Hit);
             let what = match &trial.seen {
-                Seen::Hit => "the violation".to_owned(),
-                Seen::Other(group) => format!("another violation ({group})"),
+                Seen::Hit => "the violation reproduced".to_owned(),
+                Seen::Other(group) => format!("a different violation ({group})"),
                 Seen::Clean | Seen::Nothing => "no violation".to_owned(),
             };
             stdout::note(&format!("run {}: {name}: {what}", self.trials.runs));
             return Ok(Step::Ran(trial.seen));
         }
-        let why = format!("{NOTHING_MAX} runs proved nothing: {last_words}");
+        let why = format!("{NOTHING_MAX} runs were inconclusive: {last_words}");
         Ok(self.skip(place, why))
     }
 

@@ -57,8 +57,10 @@ impl Tree {
         build: &str,
         program: Option<&Path>,
     ) -> Result<Tree> {
-        fs::create_dir_all(folder).with_context(|| format!("make {}", folder.display()))?;
-        let folder = fs::canonicalize(folder).context("find the folder of the worktree")?;
+        fs::create_dir_all(folder)
+            .with_context(|| format!("cannot create {}", folder.display()))?;
+        let folder =
+            fs::canonicalize(folder).context("cannot resolve the path of the git worktree")?;
         let tree = Tree {
             repository: repository.to_owned(),
             root: folder.join("tree"),
@@ -85,16 +87,16 @@ impl Tree {
     ) -> Result<Built> {
         let hash = OsStr::new(&revision.hash);
         git(&self.root, ["checkout", "--quiet", "--force", "--detach"].map(OsStr::new), [hash])?;
-        let log = File::create(&self.log).context("make a file for what the build says")?;
+        let log = File::create(&self.log).context("cannot create the build log")?;
         let mut build = Command::new("sh");
         build
             .args(["-c", &self.build])
             .current_dir(&self.root)
             .stdin(Stdio::null())
-            .stdout(log.try_clone().context("share the file of the build")?)
+            .stdout(log.try_clone().context("cannot redirect the build's output to the build log")?)
             .stderr(log)
             .process_group(0);
-        let mut build = spawn_unblocked(&mut build).context("start the build")?;
+        let mut build = spawn_unblocked(&mut build).context("cannot start the build command")?;
         let group = Pid::from_raw(build.id().cast_signed());
         let ended = signals.wait_for(&mut build, |_| {
             // It may have ended this moment.
@@ -106,7 +108,7 @@ impl Tree {
         if !ended.status.success() {
             let said = fs::read_to_string(&self.log).unwrap_or_default();
             let last = said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or_default();
-            return Ok(Built::Not(format!("it does not build: {}", last.trim())));
+            return Ok(Built::Not(format!("the build failed: {}", last.trim())));
         }
         let program = self.program().and_then(|path| Program::named(&path, system));
         Ok(program.map_or_else(|error| Built::Not(format!("{error:#}")), Built::Program))
@@ -120,7 +122,10 @@ impl Tree {
         let usual = USUAL.iter().map(|path| self.root.join(path));
         let newest = usual.filter(|path| path.is_file()).max_by_key(built);
         newest.ok_or_else(|| {
-            anyhow!("none of {} is there; name it with `--program`", USUAL.join(", "))
+            anyhow!(
+                "the build produced none of {}; specify the built program with `--program`",
+                USUAL.join(", ")
+            )
         })
     }
 
@@ -161,8 +166,8 @@ pub(crate) fn revisions(repository: &Path, good: &str, bad: &str) -> Result<Vec<
     let all: Vec<Revision> = log.lines().map(revision).collect();
     if all.is_empty() {
         return Err(usage(
-            format!("no revision lies between {good} and {bad}"),
-            "is it `--good OLD --bad NEW`?",
+            format!("there are no revisions between {good} and {bad}"),
+            "check the order of the revisions: `--good OLD --bad NEW`",
         ));
     }
     Ok(all)
@@ -176,10 +181,10 @@ fn git<'a, const N: usize, const M: usize>(
 ) -> Result<String> {
     let mut git = Command::new("git");
     git.args(["-c", "core.hooksPath=/dev/null", "-C"]).arg(folder).args(words).args(more);
-    let output = git.stdin(Stdio::null()).output().context("start git")?;
+    let output = git.stdin(Stdio::null()).output().context("cannot start git")?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
-        bail!("git: {}", said.trim().lines().next().unwrap_or("it failed"));
+        bail!("git: {}", said.trim().lines().next().unwrap_or("the command failed"));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -221,7 +226,7 @@ mod tests {
         assert_eq!(subjects, ["change-1", "change-2"]);
         let wrong = revisions(home.path(), "HEAD", "HEAD~1").unwrap_err();
         assert!(
-            wrong.to_string().contains("no revision lies between HEAD and HEAD~1"),
+            wrong.to_string().contains("there are no revisions between HEAD and HEAD~1"),
             "{wrong:#}"
         );
         let unknown = revisions(home.path(), "v9", "HEAD").unwrap_err();
@@ -233,7 +238,7 @@ mod tests {
         let (system, signals) =
             (SystemPlan::Raft(raft::Settings::default()), Signals::take().unwrap());
         let Built::Not(why) = tree.build(&all[0], &system, &signals).unwrap() else { panic!() };
-        assert_eq!(why, "it does not build: it is broken");
+        assert_eq!(why, "the build failed: it is broken");
         let Built::Program(program) = tree.build(&all[1], &system, &signals).unwrap() else {
             panic!()
         };

@@ -9,10 +9,12 @@ use crate::report::words::plural;
 /// What the store must promise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub(crate) enum Guarantee {
-    /// Each read returns the last value, and no read goes back behind another
+    /// Every operation appears to take effect at one instant between its invocation and its
+    /// response
     #[default]
     Linearizable,
-    /// No read misses an acknowledged write; reads may go back while a write is under way
+    /// No read misses an acknowledged write, but reads need not be monotonic while a write is in
+    /// progress
     FreshReads,
 }
 
@@ -31,7 +33,7 @@ impl Guarantee {
     fn name(self) -> &'static str {
         match self {
             Guarantee::Linearizable => "linearizable",
-            Guarantee::FreshReads => "never stale",
+            Guarantee::FreshReads => "free of stale reads",
         }
     }
 
@@ -59,9 +61,12 @@ impl Choice {
         let name = guarantee.name();
         let sound = sound(cells, guarantee, Some(true));
         let Some((_, least)) = sound.first() else {
-            let why = without_theory(cells, guarantee).unwrap_or_else(|| format!(
-                "no setting is shown to be {name}: theory forbids it, a run refuted it, or none proved anything"
-            ));
+            let why = without_theory(cells, guarantee).unwrap_or_else(|| {
+                format!(
+                    "no setting was shown to be {name}: each one is ruled out by theory, had a \
+                 violation, or had only inconclusive runs"
+                )
+            });
             return Choice { setting: None, why, runs: 0 };
         };
         // Where speed does not decide, that does which serves longest; of those the first.
@@ -70,20 +75,26 @@ impl Choice {
         let best = best.unwrap_or_default();
         let others: Vec<&str> = alike.filter(|setting| *setting != best).collect();
         let mut why = if sound.len() == 1 {
-            format!("of these settings it alone is {name}, and no run refuted it")
+            format!("it is the only setting that is {name} in theory and had no violation")
         } else if others.is_empty() {
-            format!("it is {name}, no run refuted it, and it is the fastest of those")
+            format!(
+                "it is the fastest of the settings that are {name} in theory and had no violation"
+            )
         } else {
             let away = plural(survives(cells, best).0.into(), "node");
             format!(
-                "it is {name}, no run refuted it, and it serves with {away} away. These runs are too few to tell it in speed from {}",
+                "it is {name} in theory, had no violation, and stays available with {away} down. \
+                 There were too few runs to distinguish its latency from that of {}",
                 others.join("; ")
             )
         };
         let silent = of(cells, best).filter(|cell| cell.violations().1 == 0);
         let silent: Vec<&str> = silent.map(|cell| cell.faults.as_str()).collect();
         if !silent.is_empty() {
-            why.push_str(&format!(". Its runs under {} proved nothing", silent.join("; ")));
+            why.push_str(&format!(
+                ". The runs of this setting with the faults {} were inconclusive",
+                silent.join("; ")
+            ));
         }
         let runs = of(cells, best).map(|cell| cell.violations().1).sum();
         Choice { setting: Some(best.to_owned()), why, runs }
@@ -108,10 +119,11 @@ fn without_theory(cells: &[Cell], guarantee: Guarantee) -> Option<String> {
     let others: String = unrefuted[1..].iter().map(|other| format!("; {other}")).collect();
     let broken = match refuted[..] {
         [] => String::new(),
-        _ => format!(". These were refuted: {}", refuted.join("; ")),
+        _ => format!(". These settings had violations: {}", refuted.join("; ")),
     };
     Some(format!(
-        "no violation in {} of {first}{others}{broken}. Squall does not know how this store works, so only more runs can tell more",
+        "no violation in {} of {first}{others}{broken}. Squall has no theoretical model of this \
+         store, so only more runs can increase confidence",
         plural(runs.into(), "run")
     ))
 }
@@ -173,12 +185,12 @@ mod tests {
         let all = choice(&[&fast, &sound, &slow, &refuted]);
         assert_eq!((all.setting.as_deref(), all.runs), (Some("R=2 W=2"), 4));
         assert!(all.why.contains("fastest"), "{all:?}");
-        assert!(choice(&[&fast, &sound]).why.contains("it alone"));
+        assert!(choice(&[&fast, &sound]).why.contains("the only setting"));
         let mut alike = cell("R=1 W=3", true, runs(false, 0.99));
         alike.theory.writes_survive = 0;
         let chosen = choice(&[&alike, &sound]);
         assert_eq!(chosen.setting.as_deref(), Some("R=2 W=2"), "it serves with a node away");
-        assert!(chosen.why.ends_with("speed from R=1 W=3"), "{chosen:?}");
+        assert!(chosen.why.ends_with("latency from that of R=1 W=3"), "{chosen:?}");
         assert_eq!(choice(&[&fast, &refuted]).setting, None);
     }
 
@@ -193,11 +205,13 @@ mod tests {
         let mixed = of(&[cell("new", Some(false)), cell("old", Some(true))]);
         assert_eq!(mixed.setting, None, "runs alone recommend nothing");
         assert!(
-            mixed.why.starts_with("no violation in 2 runs of new. These were refuted: old."),
+            mixed
+                .why
+                .starts_with("no violation in 2 runs of new. These settings had violations: old."),
             "{mixed:?}"
         );
         let all_broken = of(&[cell("old", Some(true))]);
-        assert!(all_broken.why.starts_with("no setting is shown"), "{all_broken:?}");
+        assert!(all_broken.why.starts_with("no setting was shown"), "{all_broken:?}");
     }
 
     #[test]

@@ -152,25 +152,24 @@ impl Played {
                 let scaling = &mut self.scaling[place];
                 let Some(per_second) = measured.per_second.filter(|_| !means.is_empty()) else {
                     let why = measured.reason.unwrap_or_default();
-                    return format!("{}, {clients} clients: served nothing {why}", scaling.setting);
+                    return format!(
+                        "{}, {clients} clients: no operation succeeded {why}",
+                        scaling.setting
+                    );
                 };
                 scaling.points.push(Point { clients, per_second, mean_ms });
-                return format!("{}, {clients} clients: {per_second:.0}/s", scaling.setting);
+                return format!("{}, {clients} clients: {per_second:.0} ops/s", scaling.setting);
             }
         };
         let cell = &mut self.cells[place];
         let said = match measured.violated {
-            Some(true) => "broke its promise".to_owned(),
+            Some(true) => "violation found".to_owned(),
             Some(false) => "valid".to_owned(),
             None => {
                 let why = measured.reason.clone().unwrap_or_default();
                 cell.trouble =
                     cell.trouble.take().or(Some(why.clone()).filter(|it| !it.is_empty()));
-                if why.is_empty() {
-                    "proved nothing".into()
-                } else {
-                    format!("proved nothing: {why}")
-                }
+                if why.is_empty() { "inconclusive".into() } else { format!("inconclusive: {why}") }
             }
         };
         if measured.violated == Some(true) && cell.example.is_none() {

@@ -58,7 +58,7 @@ pub(super) fn enter(groups: &mut Vec<Group>, shrinks: &[Shrink], is_whole: bool)
             let command = other.folder.as_ref().map(|run| format!("squall replay {run}"));
             groups.push(Group {
                 name: other.group.clone(),
-                message: "it came up while another failure was made smaller".into(),
+                message: "this violation appeared while another failure was being shrunk".into(),
                 hits: other.seen,
                 command: command.unwrap_or_default(),
                 folder: other.folder.clone(),
@@ -98,15 +98,21 @@ fn apart(shrink: &Shrink, small: &Small) -> Group {
 
 /// Why a failure was not made smaller at all.
 fn why_not(group: &Group, is_whole: bool) -> String {
-    let by_hand = group.folder.as_ref().map(|run| format!("; `squall shrink {run}` does it"));
+    let by_hand =
+        group.folder.as_ref().map(|run| format!("; run `squall shrink {run}` to shrink it"));
     let by_hand = by_hand.unwrap_or_default();
     match (group.hits, is_whole, &group.folder) {
         (0, ..) => {
-            "only the simulator showed it, and the time was too short to make it smaller".into()
+            "the failure appeared only in the simulator, and there was not enough time to shrink \
+             it"
+            .into()
         }
-        (_, false, _) => format!("the night ended before it was made smaller{by_hand}"),
-        (.., None) => "no run of it was kept, so it was not made smaller".into(),
-        _ => format!("a fifth of the night was too short to make it smaller{by_hand}"),
+        (_, false, _) => format!("the campaign ended before this failure was shrunk{by_hand}"),
+        (.., None) => "this failure was not shrunk, because none of its runs was kept".into(),
+        _ => format!(
+            "the time reserved for shrinking (a fifth of the campaign) was too short for this \
+             failure{by_hand}"
+        ),
     }
 }
 
@@ -180,15 +186,16 @@ mod tests {
             enter(&mut groups, shrinks, is_whole);
             groups.remove(0).how_far.unwrap_or_default()
         };
-        assert!(told(&[], true).starts_with("a fifth of the night was too short"));
+        assert!(told(&[], true).starts_with("the time reserved for shrinking"));
         assert!(
-            told(&[], false).starts_with("the night ended before it was made smaller; `squall")
+            told(&[], false)
+                .starts_with("the campaign ended before this failure was shrunk; run `squall")
         );
         let small = shrink(0, 3_000, &[]);
         assert_eq!(told(std::slice::from_ref(&small), true), "");
         let half = Shrink { end: End::Interrupted, ..small };
-        assert!(told(std::slice::from_ref(&half), false).contains("as small as can be"));
+        assert!(told(std::slice::from_ref(&half), false).contains("fully minimized"));
         let none = Shrink { small: None, end: End::Failed("no space".into()), ..half };
-        assert_eq!(told(&[none], true), "it could not be made smaller: no space");
+        assert_eq!(told(&[none], true), "shrinking failed: no space");
     }
 }

@@ -65,8 +65,8 @@ impl Corpus {
             .and_then(|()| fs::remove_file(&probe));
         written.map_err(|error| {
             usage(
-                format!("the corpus `{}` cannot be written: {error}", folder.display()),
-                "choose a folder that you can write with `--corpus DIR`",
+                format!("cannot write to the corpus directory `{}`: {error}", folder.display()),
+                "choose a writable directory with `--corpus DIR`",
             )
         })?;
         let mut plans: Vec<Kept> =
@@ -86,7 +86,7 @@ impl Corpus {
         let names = self.plans.iter().filter_map(|kept| {
             let name = kept.path.file_name()?.to_str()?;
             let hash = name.strip_prefix("failed-")?.split('-').next()?;
-            Some((hash.to_owned(), format!("a failure of {}, see {name}", kept.system)))
+            Some((hash.to_owned(), format!("a failure of {}; its plan is in {name}", kept.system)))
         });
         let all: BTreeMap<String, String> = sorting::map(names);
         all.into_iter().collect()
@@ -131,10 +131,11 @@ impl Corpus {
         };
         let Some(name) = names.iter().find(|name| !self.folder.join(name).exists()) else { return };
         let written = of_run(&record.words).and_then(|plan| {
-            fs::write(self.folder.join(name), plan.to_json()).context("write a plan of the corpus")
+            fs::write(self.folder.join(name), plan.to_json())
+                .context("cannot write a plan to the corpus")
         });
         if let Err(error) = written.and_then(|()| self.drop_oldest()) {
-            tracing::warn!(%error, "the corpus does not keep a plan");
+            tracing::warn!(%error, "cannot save a plan in the corpus");
         }
     }
 
@@ -147,14 +148,15 @@ impl Corpus {
         novel.light_sort();
         let n_more = novel.len().saturating_sub(NOVEL_MAX);
         for (_, path) in novel.iter().take(n_more) {
-            fs::remove_file(path).with_context(|| format!("remove {}", path.display()))?;
+            fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))?;
         }
         Ok(())
     }
 }
 
 fn names(folder: &Path) -> Result<BTreeSet<String>> {
-    let entries = fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))?;
+    let entries =
+        fs::read_dir(folder).with_context(|| format!("cannot read {}", folder.display()))?;
     let names = entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());
     Ok(names.filter(|name| name.ends_with(".json")).collect())
 }
@@ -172,7 +174,7 @@ fn kept(folder: &Path, name: &str, systems: &[String]) -> Option<Kept> {
             path,
         }),
         Err(error) => {
-            tracing::warn!(%error, name, "a plan of the corpus cannot be read");
+            tracing::warn!(%error, name, "skipping an unreadable plan in the corpus");
             None
         }
     }
@@ -247,6 +249,6 @@ mod tests {
     fn a_corpus_that_cannot_be_written_is_refused() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let error = Corpus::open(file.path(), &[]).expect_err("it is a file");
-        assert!(error.to_string().contains("cannot be written"), "{error:#}");
+        assert!(error.to_string().contains("cannot write to the corpus"), "{error:#}");
     }
 }

@@ -174,15 +174,20 @@ impl Source<'_> {
             asked.into_iter().take(2).chain(self.with.iter().cloned()).collect();
         let why = of_words(&words).err().map_or_else(
             || match self.simulated {
-                true => "the simulator cannot play them, or they do not go with what is drawn"
-                    .to_owned(),
-                false => "they do not go with what is drawn".to_owned(),
+                true => {
+                    "the options are not supported by the simulator, or conflict with the options \
+                     that the fuzzer generates"
+                        .to_owned()
+                }
+                false => {
+                    "the options conflict with the options that the fuzzer generates".to_owned()
+                }
             },
             |error| format!("{error:#}"),
         );
         let said = match self.with.join(" ") {
             with if with.is_empty() => why,
-            with => format!("`{with}` cannot be run: {why}"),
+            with => format!("cannot fuzz with `{with}`: {why}"),
         };
         usage(said, "see `squall run --help`")
     }

@@ -28,7 +28,7 @@ pub(super) fn pack_run(folder: &RunFolder) {
     for node in nodes.map(|entry| entry.path()) {
         let packed = pack_file(&node.join("trace.jsonl")).and_then(|()| pack_data(&node));
         if let Err(error) = packed {
-            tracing::debug!(%error, "a node's files stay as they are");
+            tracing::debug!(%error, "cannot compress a node's files; they are kept uncompressed");
         }
     }
     // It says what the history says.

@@ -100,7 +100,7 @@ pub fn play_tuned(options: &Options, tuning: &Tuning) -> Result<Played> {
         let other = options.systems.iter().find(|system| !chooser.cores.contains(system));
         return Err(usage(
             format!("`{}` cannot be simulated", other.map_or("", String::as_str)),
-            "`--sim` takes `quorum` and `raft`",
+            "`--sim` supports only `quorum` and `raft`",
         ));
     }
     // Whether anything fits is known before the first run. What only real processes can do is no
@@ -126,7 +126,8 @@ pub fn play_tuned(options: &Options, tuning: &Tuning) -> Result<Played> {
         let known = corpus.known.read()?;
         for lost in corpus.without_plan(&known) {
             stdout::note(&format!(
-                "the corpus has no plan that shows `{}` again: once it is mended, put a # before its line in {}",
+                "the corpus has no plan that reproduces the known failure `{}`; once the bug is \
+                 fixed, comment out its line in {} with a leading #",
                 lost.name,
                 corpus.known.path().display()
             ));

@@ -10,17 +10,17 @@ use crate::report::links::{link, of_run};
 use crate::report::page::{Kind, cells, frame, sentence, table};
 use crate::report::run_page::{pill, sign};
 use crate::report::words::{count, plural, shown};
-use crate::results::coverage::rare_states;
+use crate::results::coverage::{describe_rare, rare_states};
 use crate::sim::report::percent;
 
 /// The page of a night, which links to the runs that failed; `out` is its folder.
 pub(crate) fn html(night: &Judged, out: &Path) -> String {
     let sections = [
         ("Failures", "failures", failures(night, out)),
-        ("What the runs prove", "proof", proof(night)),
+        ("Upper bounds on the violation rate", "proof", proof(night)),
         ("Faults that took effect", "faults", faults(night)),
         ("Rare states", "states", states(night)),
-        ("Runs that proved nothing", "undecided", undecided(night)),
+        ("Inconclusive runs", "undecided", undecided(night)),
     ];
     let sections: Vec<_> = sections.into_iter().filter(|(.., body)| !body.0.is_empty()).collect();
     let (mark, token) = sign(night.verdict);
@@ -60,17 +60,17 @@ fn facts(night: &Judged) -> Vec<(&'static str, String, String)> {
     let failed = night.systems.iter().filter(|it| !it.simulated).map(|it| u64::from(it.invalid));
     let of_all = |all: u64| format!("of {}", plural(all, "run"));
     let mut facts = vec![
-        ("Failures", count(night.groups.len() as u64), "different ones".into()),
-        ("Failed", count(failed.sum()), of_all(runs(false))),
-        ("Proved nothing", count(undecided), of_all(runs(false) + runs(true))),
-        ("Canary", canary(night), "a setting known to be wrong".into()),
+        ("Failures", count(night.groups.len() as u64), "distinct".into()),
+        ("Failed runs", count(failed.sum()), of_all(runs(false))),
+        ("Inconclusive", count(undecided), of_all(runs(false) + runs(true))),
+        ("Canary", canary(night), "a deliberately broken configuration".into()),
     ];
     if runs(true) > 0 {
         facts.push(("Simulated", count(runs(true)), "runs".into()));
     }
     if !night.missing_shards.is_empty() {
         let missing: Vec<String> = night.missing_shards.iter().map(u32::to_string).collect();
-        facts.push(("Machines", "missing".into(), missing.join(", ")));
+        facts.push(("Shards", "missing".into(), missing.join(", ")));
     }
     facts
 }
@@ -85,9 +85,9 @@ fn failure(group: &Group, out: &Path) -> Markup {
     let small = group.small.as_ref();
     let (repeat, takes) = group.repeat();
     let commands = [
-        ("Repeat it", Some(&repeat)),
-        ("Exactly the same, in the simulator", for_ever),
-        ("Run the smallest plan", small.map(|small| &small.command)),
+        ("Reproduce", Some(&repeat)),
+        ("Reproduce deterministically in the simulator", for_ever),
+        ("Run the minimized plan", small.map(|small| &small.command)),
     ];
     let plan = small.and_then(|small| link(out, Path::new(&small.plan)));
     let run = group.folder.as_deref().or(small.and_then(|small| small.example.as_deref()));
@@ -95,17 +95,17 @@ fn failure(group: &Group, out: &Path) -> Markup {
         h3 { @if group.is_new == Some(true) { span.pill.bad { "new" } " " } (shown(&group.said())) }
         p.links {
             @if let Some(run) = run { (of_run(out, Path::new(run))) }
-            @if let Some(plan) = plan { a href=(plan) { "the smaller plan" } }
+            @if let Some(plan) = plan { a href=(plan) { "minimized plan" } }
         }
         p.why { "Rule: " (shown(&group.name)) }
         @if group.sentence.is_some() { p.why { (sentence(&shown(&group.message))) } }
         p.why { (sentence(&rate(group))) }
         @if let Some(scenes) = scenes(group) { p.why { (sentence(&shown(&scenes))) } }
         @if let Some(small) = small {
-            p.why { "It takes " (small.size) ", and failed in " (small.rate.text()) "." }
+            p.why { "The minimized plan has " (small.size) ". It failed in " (small.rate.text()) "." }
             @for line in small.faults.iter().chain(&small.witness) { p.why { (shown(line)) } }
         }
-        @if let Some(takes) = takes { p.why { "To see it again, " (takes) "." } }
+        @if let Some(takes) = takes { p.why { "To reproduce this failure, " (takes) "." } }
         @if let Some(how_far) = &group.how_far { p.why { (sentence(&shown(how_far))) } }
         dl.commands {
             @for (name, command) in commands {
@@ -114,7 +114,7 @@ fn failure(group: &Group, out: &Path) -> Markup {
                 }
             }
             @if let Some(folder) = &group.folder {
-                div { dt { "Its folder" } dd { code { (folder) } } }
+                div { dt { "Run directory" } dd { code { (folder) } } }
             }
         }
     }
@@ -130,10 +130,10 @@ fn proof(night: &Judged) -> Markup {
         "system",
         "valid",
         "invalid",
-        "undecided",
-        "violations per run, at 95 %",
-        "if each undecided run hid one",
-        "new states in one more run",
+        "inconclusive",
+        "violation rate per run (95 % confidence)",
+        "counting inconclusive runs as violations",
+        "new states expected in the next run",
     ];
     let rows = night.systems.iter().map(|runs| {
         let texts = [
@@ -151,8 +151,9 @@ fn proof(night: &Judged) -> Markup {
     html! {
         (table(titles, rows))
         p.note {
-            "Rates come from runs that were drawn, and not from those that were chosen, repeated or "
-            "kept from earlier nights. Runs without a violation do not prove that a store is right."
+            "Rates are computed from randomly generated runs only. Guided runs, reruns and corpus \
+             replays are "
+            "excluded. Finding no violation does not prove that a store is correct."
         }
     }
 }
@@ -174,7 +175,7 @@ fn states(night: &Judged) -> Markup {
                 Some(times) => format!("in {}", plural(*times, "run")),
                 None => "never".to_owned(),
             };
-            (cells([name(runs), (*state).to_owned(), times]), false)
+            (cells([name(runs), describe_rare(state).to_owned(), times]), false)
         };
         rare_states(&runs.system).iter().map(row).collect()
     };

@@ -28,17 +28,17 @@ pub(crate) fn text(night: &Judged) -> String {
         if group.sentence.is_some() {
             text.push_str(&wrapped(&shown(&group.message), "    ", "    "));
         }
-        let _ = writeln!(text, "    {}", rate(group));
+        text.push_str(&broken(&format!("    {}", rate(group))));
         if let Some(scenes) = scenes(group) {
-            let _ = writeln!(text, "    {}", shown(&scenes));
+            text.push_str(&broken(&format!("    {}", shown(&scenes))));
         }
         let (command, takes) = group.repeat();
-        let _ = writeln!(text, "    repeat it: `{command}`{}", in_brackets(takes));
+        let _ = writeln!(text, "    reproduce: `{command}`{}", in_brackets(takes));
         if let Some(command) = group.for_ever.as_ref().filter(|it| **it != group.command) {
-            let _ = writeln!(text, "    exactly the same: `{command}`");
+            let _ = writeln!(text, "    reproduce deterministically: `{command}`");
         }
         if let Some(folder) = &group.folder {
-            let _ = writeln!(text, "    its folder: {}", shown(folder));
+            let _ = writeln!(text, "    run directory: {}", shown(folder));
         }
         for line in smaller(group) {
             text.push_str(&broken(&format!("    {}", shown(&line))));
@@ -63,11 +63,11 @@ fn news(group: &Group) -> &'static str {
 pub(crate) fn smaller(group: &Group) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(small) = &group.small {
-        lines.push(format!("it takes {}", small.size));
+        lines.push(format!("minimized to {}", small.size));
         lines.extend(small.faults.iter().map(|fault| format!("  {fault}")));
         lines.extend(small.witness.iter().map(|witness| format!("  {witness}")));
-        lines.push(format!("  it failed in {}", small.rate.text()));
-        lines.push(format!("  run it: `{}`", small.command));
+        lines.push(format!("  this plan failed in {}", small.rate.text()));
+        lines.push(format!("  run the minimized plan: `{}`", small.command));
     }
     lines.extend(group.how_far.clone());
     lines
@@ -77,7 +77,7 @@ pub(crate) fn smaller(group: &Group) -> Vec<String> {
 pub(crate) fn of_shard(night: &Judged, out: &Path) -> String {
     let (runs, groups) = (searched(night), night.groups.len() as u64);
     format!(
-        "{}, {} of failures; judge all parts together: `squall merge {}`\n",
+        "{}, {} of failures; to get a verdict, merge all shards: `squall merge {}`\n",
         plural(runs, "run"),
         plural(groups, "group"),
         out.display()
@@ -88,7 +88,7 @@ pub(crate) fn of_shard(night: &Judged, out: &Path) -> String {
 pub(crate) fn markdown(night: &Judged) -> String {
     let mut text = format!("## Squall: {}\n\n{}.\n\n", night.verdict, headline(night));
     if !night.groups.is_empty() {
-        text.push_str("| failure | runs | comes again | command |\n|---|---|---|---|\n");
+        text.push_str("| failure | runs | reproduced | command |\n|---|---|---|---|\n");
         for group in &night.groups {
             let cells = [
                 format!("{}{}<br>{}", news(group), cell(&group.name), cell(&group.said())),
@@ -181,7 +181,7 @@ pub(crate) fn junit(night: &Judged) -> Result<String> {
     add("the night proves something", reason);
     let mut report = Report::new("squall");
     report.add_test_suite(suite);
-    report.to_string().context("write JUnit XML")
+    report.to_string().context("cannot write the JUnit XML report")
 }
 
 /// The night in a few words.
@@ -208,11 +208,11 @@ pub(crate) fn headline(night: &Judged) -> String {
 fn failures(night: &Judged, all: u64) -> String {
     let of = |is_new| night.groups.iter().filter(|it| it.is_new == Some(is_new)).count() as u64;
     match (of(true), of(false)) {
-        (0, 0) => plural(all, "different failure"),
+        (0, 0) => plural(all, "distinct failure"),
         (new, 0) => plural(new, "new failure"),
-        (0, known) => format!("nothing new, but {}", plural(known, "known failure")),
-        (new, 1) => format!("{} and a known one", plural(new, "new failure")),
-        (new, known) => format!("{} and {known} known ones", plural(new, "new failure")),
+        (0, known) => format!("no new failures, but {}", plural(known, "known failure")),
+        (new, 1) => format!("{} and 1 known failure", plural(new, "new failure")),
+        (new, known) => format!("{} and {known} known failures", plural(new, "new failure")),
     }
 }
 
@@ -226,10 +226,7 @@ fn hidden(night: &Judged) -> String {
     if most <= HIDDEN_MAX {
         return String::new();
     }
-    format!(
-        "; a failure that comes in {} of all runs can hide from so few",
-        percent(most.min(0.99))
-    )
+    format!("; so few runs can miss a failure that occurs in {} of runs", percent(most.min(0.99)))
 }
 
 fn searched(night: &Judged) -> u64 {
@@ -240,15 +237,18 @@ fn searched(night: &Judged) -> u64 {
 pub(crate) fn rate(group: &Group) -> String {
     let (hits, runs) = group.again;
     let (from, to) = group.again_rate;
-    let interval = format!("{:.0} to {:.0} % at 95 %", from * 100.0, to * 100.0);
+    let interval = format!("95 % confidence interval: {:.0} to {:.0} %", from * 100.0, to * 100.0);
     let seen = plural(group.hits.into(), "run");
     match (group.hits, runs) {
-        (0, 0) => "seen in the simulator; not tried on real processes".to_owned(),
+        (0, 0) => "seen in the simulator; not yet tried on real processes".to_owned(),
         (0, _) => {
-            format!("seen in the simulator; on real processes in {hits} of {runs} ({interval})")
+            format!(
+                "seen in the simulator; reproduced in {hits} of {runs} runs on real processes \
+                 ({interval})"
+            )
         }
-        (_, 0) => format!("seen in {seen}; not repeated yet"),
-        _ => format!("seen in {seen}; it came again in {hits} of {runs} ({interval})"),
+        (_, 0) => format!("seen in {seen}; not rerun yet"),
+        _ => format!("seen in {seen}; reproduced in {hits} of {runs} reruns ({interval})"),
     }
 }
 
@@ -261,7 +261,8 @@ pub(crate) fn scenes(group: &Group) -> Option<String> {
         .take(SCENES_MAX)
         .map(|(fault, runs)| format!("{fault} ({runs})"))
         .collect();
-    (!scenes.is_empty()).then(|| format!("under {}", scenes.join(", ")))
+    (!scenes.is_empty())
+        .then(|| format!("faults active at the violation (number of runs): {}", scenes.join(", ")))
 }
 
 /// What the runs of one system prove.
@@ -272,19 +273,23 @@ pub(crate) fn bound(runs: &SystemRuns) -> String {
     let hidden = match runs.undecided {
         0 => String::new(),
         undecided => format!(
-            ", or {} with {} taken for violations",
+            ", or below {} if a violation is assumed in the {}",
             percent(runs.rate_at_most_with_undecided),
-            plural(undecided.into(), "undecided run")
+            plural(undecided.into(), "inconclusive run")
         ),
     };
     let release = shown(&runs.release);
     match runs.invalid {
-        _ if runs.valid + runs.invalid == 0 => format!("{release}{tier}: no run proved anything"),
+        _ if runs.valid + runs.invalid == 0 => {
+            format!("{release}{tier}: all runs were inconclusive")
+        }
         0 => format!(
-            "{release}{tier}: no violation in {decided}: below {bound} per run at 95 %{hidden}"
+            "{release}{tier}: no violation in {decided}; with 95 % confidence, the violation rate \
+             per run is below {bound}{hidden}"
         ),
         invalid => format!(
-            "{release}{tier}: {invalid} of {decided} broke a promise: below {bound} per run at 95 %{hidden}"
+            "{release}{tier}: {invalid} of {decided} had a violation; with 95 % confidence, the \
+             violation rate per run is below {bound}{hidden}"
         ),
     }
 }
@@ -292,8 +297,8 @@ pub(crate) fn bound(runs: &SystemRuns) -> String {
 /// How the canary was found.
 pub(crate) fn canary(night: &Judged) -> String {
     match night.canary_found_in {
-        Some(number) => format!("found in try {number}"),
-        None => "not found".into(),
+        Some(number) => format!("detected on attempt {number}"),
+        None => "not detected".into(),
     }
 }
 
@@ -303,7 +308,10 @@ fn facts(night: &Judged) -> Vec<(String, Vec<String>)> {
         let mut more = effects(&runs.system, &runs.faults, &runs.rare);
         let unseen = runs.unseen.filter(|_| runs.valid + runs.invalid > 0);
         more.extend(unseen.map(|unseen| {
-            format!("about {} of the states that one more run reaches are new", percent(unseen))
+            format!(
+                "an estimated {} of the cluster states in the next run would be new",
+                percent(unseen)
+            )
         }));
         (bound(runs), more)
     };
@@ -311,26 +319,26 @@ fn facts(night: &Judged) -> Vec<(String, Vec<String>)> {
     facts.extend(night.not_seen.iter().map(|it| {
         let Known { name, hits, runs, clean, .. } = &it.known;
         let before = if *runs == 0 {
-            "its rate is unknown".into()
+            "the reproduction rate is unknown".into()
         } else {
-            format!("it came again in {hits} of {runs} runs before")
+            format!("previously reproduced in {hits} of {runs} runs")
         };
         let rate = format!(
-            "{before}; since then {}, {} to go",
+            "{before}; {} since the last occurrence, {} more needed to consider it fixed",
             plural((*clean).into(), "clean run"),
             it.to_go
         );
         let more = [Some(rate), it.why.as_deref().map(shown)];
         (
-            format!("known from earlier nights: {}", shown(name)),
+            format!("known failure from an earlier campaign: {}", shown(name)),
             more.into_iter().flatten().collect(),
         )
     }));
     let mut say = |fact: String| facts.push((fact, Vec::new()));
     for (why, runs) in &night.undecided {
-        say(format!("proved nothing: {} ({})", plural((*runs).into(), "run"), shown(why)));
+        say(format!("inconclusive: {} ({})", plural((*runs).into(), "run"), shown(why)));
     }
-    say(format!("canary (a setting known to be wrong): {}", canary(night)));
+    say(format!("canary (a deliberately broken configuration): {}", canary(night)));
     say(format!("seed {}, Squall {}", night.seed, night.version));
     facts
 }

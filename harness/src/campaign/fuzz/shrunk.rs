@@ -145,7 +145,7 @@ impl Shrink {
     fn fill(&self, store: &Store, run: &Path) -> Result<()> {
         let hits = store.batches.values().flat_map(|batch| &batch.hits);
         let hit = hits.into_iter().find(|hit| hit.number == self.number && hit.group == self.group);
-        let hit = hit.context("the simulated run is not known")?;
+        let hit = hit.context("cannot find the simulated run to shrink")?;
         judging::of_simulated(run, &of_words(&hit.words)?).map(|folder| pack_run(&folder))
     }
 
@@ -160,7 +160,7 @@ impl Shrink {
         words.push(store.root().join(&self.folder).into());
         words.extend(limit.words().into_iter().map(Into::into));
         words.extend(self.simulated.then(|| "--simulator".into()));
-        ChildRun::shrink(words, says.context("make a file for what it says")?)
+        ChildRun::shrink(words, says.context("cannot create the output file of `squall shrink`")?)
     }
 
     /// One that cannot be begun.
@@ -211,7 +211,7 @@ impl Shrink {
             let why = why.trim_start_matches("error: ").to_owned();
             self.end = match (was_ended, why.is_empty()) {
                 (true, _) => End::Interrupted,
-                (false, true) => End::Failed("it left no result".into()),
+                (false, true) => End::Failed("`squall shrink` wrote no result".into()),
                 (false, false) => End::Failed(why),
             };
             return;
@@ -276,29 +276,32 @@ impl Shrink {
         let lines = [&small.size].into_iter().chain(&small.faults).chain([&small.command]);
         let text: String = lines.map(|line| format!("{}\n", shown(line))).collect();
         if let Err(error) = fs::write(Path::new(run).join("smaller.txt"), text) {
-            tracing::warn!(%error, run, "cannot name the smaller plan there");
+            tracing::warn!(%error, run, "cannot write smaller.txt to the run directory");
         }
     }
 
     /// What a person should know of its end; nothing where it came to its end.
     pub(super) fn how_far(&self) -> Option<String> {
         let flag = if self.simulated { " --simulator" } else { "" };
-        let by_hand = self
-            .run
-            .as_ref()
-            .map(|run| format!("; `squall shrink {run}{flag} --to {}` goes on", self.folder));
+        let by_hand = self.run.as_ref().map(|run| {
+            format!("; to continue, run `squall shrink {run}{flag} --to {}`", self.folder)
+        });
         let by_hand = by_hand.unwrap_or_default();
         Some(match (&self.end, &self.small) {
             (End::Finished, _) => return None,
-            (End::Spent, _) => format!("there may be a smaller plan{by_hand}"),
+            (End::Spent, _) => {
+                format!("shrinking ran out of budget, so a smaller plan may exist{by_hand}")
+            }
             (End::Interrupted, Some(_)) => {
-                format!("the night ended before it was as small as can be{by_hand}")
+                format!("the campaign ended before the plan was fully minimized{by_hand}")
             }
-            (End::Interrupted, None) => format!("the night ended before it was smaller{by_hand}"),
+            (End::Interrupted, None) => {
+                format!("the campaign ended before a smaller plan was found{by_hand}")
+            }
             (End::Gone, _) => {
-                format!("it did not come again in {} runs, so it is not smaller", self.runs)
+                format!("the failure did not reproduce in {} runs, so it was not shrunk", self.runs)
             }
-            (End::Failed(why), _) => format!("it could not be made smaller: {why}"),
+            (End::Failed(why), _) => format!("shrinking failed: {why}"),
         })
     }
 }

@@ -115,15 +115,20 @@ impl Store {
     /// # Errors
     /// If another night's runs are there, or it cannot be written.
     pub(crate) fn open(root: &Path, night: Night, bytes_max: u64) -> Result<Store> {
-        fs::create_dir_all(root).with_context(|| format!("make {}", root.display()))?;
+        fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
         let mut night = night;
         if let Some(there) = read_night(root)? {
             night.began.clone_from(&there.began);
             let other = Night { complete: false, ..there };
             if other != night {
                 return Err(usage(
-                    format!("{} holds another night, of seed {}", root.display(), other.seed),
-                    "choose another folder with `--out DIR`, or the same flags to go on with it",
+                    format!(
+                        "{} already contains a different campaign, with seed {}",
+                        root.display(),
+                        other.seed
+                    ),
+                    "choose another directory with `--out DIR`, or resume that campaign with its \
+                     original flags",
                 ));
             }
         }
@@ -133,8 +138,9 @@ impl Store {
         let Lines { records, batches, shrinks, spoilt, .. } = read_lines(root)?;
         if let Some(place) = spoilt.first() {
             return Err(usage(
-                format!("{place} cannot be read, and may have been a violation"),
-                "remove the line to go on without it, or choose another folder with `--out DIR`",
+                format!("cannot parse {place}, which may have recorded a violation"),
+                "remove the line to resume without it, or choose another directory with `--out \
+                 DIR`",
             ));
         }
         let mut seldom = Seldom::default();
@@ -206,7 +212,7 @@ impl Store {
         self.seldom.enter_batch(&mut batch);
         let _ = fs::remove_dir_all(self.scratch_of_batch(batch.id()));
         let path = self.root.join(BATCHES);
-        append(&path, &line(&batch)).with_context(|| format!("write {}", path.display()))?;
+        append(&path, &line(&batch)).with_context(|| format!("cannot write {}", path.display()))?;
         self.batches.insert(batch.id(), batch);
         Ok(())
     }
@@ -230,8 +236,10 @@ impl Store {
         }
         // What was kept is gone from there.
         let _ = fs::remove_dir_all(&scratch);
-        self.lines.write_all(line(&record).as_bytes()).context("write the line of a run")?;
-        self.lines.sync_data().context("write the line of a run")?;
+        self.lines
+            .write_all(line(&record).as_bytes())
+            .context("cannot record the result of a run")?;
+        self.lines.sync_data().context("cannot record the result of a run")?;
         let is_larger = record.folder.is_some();
         self.records.insert(record.id(), record);
         if is_larger {
@@ -256,7 +264,8 @@ impl Store {
     /// If the line cannot be written.
     pub(crate) fn enter_shrink(&mut self, shrink: Shrink) -> Result<()> {
         let path = self.root.join(SHRINKS);
-        append(&path, &line(&shrink)).with_context(|| format!("write {}", path.display()))?;
+        append(&path, &line(&shrink))
+            .with_context(|| format!("cannot write {}", path.display()))?;
         let same =
             |it: &&mut Record| it.group.as_ref() == Some(&shrink.group) && it.folder.is_some();
         let third = self.records.values_mut().filter(same).skip(EXAMPLES_MAX);
@@ -287,7 +296,8 @@ impl Store {
             let is_second = |place: usize| kept[..place].iter().any(|it| it.1 == kept[place].1);
             let place = (0..kept.len()).max_by_key(|place| (is_second(*place), kept[*place].2));
             let (id, _, bytes, name) = kept.remove(place.unwrap_or_default());
-            fs::remove_dir_all(self.root.join(&name)).with_context(|| format!("remove {name}"))?;
+            fs::remove_dir_all(self.root.join(&name))
+                .with_context(|| format!("cannot remove {name}"))?;
             size = size.saturating_sub(bytes);
             if let Some(record) = self.records.get_mut(&id) {
                 record.folder = None;
@@ -312,7 +322,7 @@ impl Store {
                 _ => fs::rename(scratch, &to),
             });
         if let Err(error) = &moved {
-            tracing::warn!(%error, name, "cannot keep the folder of a run");
+            tracing::warn!(%error, name, "cannot keep the directory of a run");
         } else if let (Some(before), Some(now)) = (before, run(&to)) {
             now.name_place(&before.typed());
         }
@@ -360,13 +370,13 @@ fn rewrite<'a>(root: &Path, records: impl Iterator<Item = &'a Record>) -> Result
     let path = root.join(RECORDS);
     write_whole(&path, &records.map(line).collect::<String>())?;
     let lines = OpenOptions::new().append(true).open(&path);
-    lines.with_context(|| format!("open {}", path.display()))
+    lines.with_context(|| format!("cannot open {}", path.display()))
 }
 
 fn write_whole(path: &Path, text: &str) -> Result<()> {
     let beside = path.with_extension("new");
     let written = fs::write(&beside, text).and_then(|()| fs::rename(&beside, path));
-    written.with_context(|| format!("write {}", path.display()))
+    written.with_context(|| format!("cannot write {}", path.display()))
 }
 
 #[cfg(test)]
@@ -428,7 +438,7 @@ pub(super) mod tests {
         let whole = fs::read_to_string(&lines).unwrap();
         fs::write(&lines, whole.replacen("\"number\":1", "\"number\":?", 1)).unwrap();
         let refused = Store::open(root.path(), night(0, 1), ROOM).err().expect("line 2 is spoilt");
-        assert!(refused.to_string().contains("runs.jsonl, line 2 cannot be read"), "{refused:#}");
+        assert!(refused.to_string().contains("runs.jsonl, line 2, which may have"), "{refused:#}");
         fs::write(&lines, &whole[..whole.len() - 9]).unwrap();
         let store = Store::open(root.path(), night(0, 1), ROOM).unwrap();
         assert_eq!(store.records.len(), 3, "the fourth is run again");

@@ -161,18 +161,20 @@ impl Gate {
             Written::toml(text).and_then(|written| written.read()).map_err(|error| {
                 let has_one_bracket = text.lines().any(|line| line.trim() == "[check]");
                 if has_one_bracket {
-                    return "write `[[check]]` with two brackets, as there may be several".into();
+                    return "write `[[check]]` with double brackets, because a gate file can have \
+                         several checks"
+                        .into();
                 }
                 typo::suggested(&error, words())
             })?;
         if gate.squall_gate != FORMAT {
             return Err(format!(
-                "`squall_gate` is {}, but this version reads {FORMAT}",
+                "`squall_gate` is {}, but this version of Squall reads only format {FORMAT}",
                 gate.squall_gate
             ));
         }
         if gate.checks.is_empty() {
-            return Err("there is no `[[check]]`".into());
+            return Err("the file has no `[[check]]` table".into());
         }
         for check in &gate.checks {
             check.validate().map_err(|why| {
@@ -256,19 +258,24 @@ impl Check {
 
     fn validate(&self) -> Result<(), String> {
         if self.runs == Some(0) {
-            return Err("`runs` is 0".into());
+            return Err("`runs` must be at least 1".into());
         }
         if let Some(runs) = self.runs.filter(|runs| *runs > RUNS_MAX) {
-            return Err(format!("`runs` is {runs}: at most {RUNS_MAX}"));
+            return Err(format!("`runs` is {runs}, but the maximum is {RUNS_MAX}"));
         }
         if self.rate.is_some_and(|rate| !(rate > 0.0 && rate <= 1.0)) {
             return Err(
-                "`rate` is the share of runs that showed the bug: above 0, at most 1".into()
+                "`rate` is the share of runs that reproduce the bug, and must be greater than 0 \
+                 and at most 1"
+                    .into(),
             );
         }
         let ratios = [self.max_outage_ratio, self.max_read_p99_ratio, self.max_write_p99_ratio];
         if self.against.is_none() && ratios.iter().any(Option::is_some) {
-            return Err("a ratio needs the old program: `against = \"PATH\"`".into());
+            return Err(
+                "a ratio limit needs an old version to compare with; add `against = \"PATH\"`"
+                    .into(),
+            );
         }
         let old = self
             .against
@@ -278,11 +285,14 @@ impl Check {
             is_file(path)?;
         }
         match self.plan_file() {
-            Some(_) if !self.run.is_empty() => Err("`run` and `plan` exclude each other".into()),
+            Some(_) if !self.run.is_empty() => {
+                Err("`run` and `plan` cannot be used together".into())
+            }
             Some(plan) => read(&plan).map(|_| ()).map_err(|error| format!("`plan`: {error:#}")),
-            None if self.run.is_empty() => Err("`run` or `plan` is missing".into()),
+            None if self.run.is_empty() => Err("either `run` or `plan` is required".into()),
             None if matches!(self.run.split_whitespace().next(), Some("squall" | "run")) => {
-                Err("`run`: begin with the store, without the words squall run".into())
+                Err("`run` must begin with the name of the store; remove the leading `squall run`"
+                    .into())
             }
             None => {
                 let words = self.words(1, Arm::New);
@@ -298,7 +308,11 @@ impl Check {
 }
 
 fn is_file(path: &Path) -> Result<(), String> {
-    if path.is_file() { Ok(()) } else { Err(format!("`{}` is missing", path.display())) }
+    if path.is_file() {
+        Ok(())
+    } else {
+        Err(format!("the file `{}` does not exist", path.display()))
+    }
 }
 
 /// The words without those that plant a bug.
@@ -351,9 +365,9 @@ expect = "invalid"
         assert!(words.ends_with("did you mean `leader-hunt`?"), "{words}");
         let flag = error("--faults leader", "--fault leader");
         assert!(flag.ends_with("did you mean `--faults`?"), "{flag}");
-        assert!(error("runs = 2", "runs = 0").contains("`runs` is 0"));
+        assert!(error("runs = 2", "runs = 0").contains("`runs` must be at least 1"));
         assert!(error("runs = 2", "max_read_p99_ratio = 2").contains("`against"));
-        assert!(error("squall_gate = 1", "squall_gate = 9").contains("reads 1"));
+        assert!(error("squall_gate = 1", "squall_gate = 9").contains("reads only format 1"));
     }
 
     #[test]

@@ -133,7 +133,7 @@ pub(super) fn judge(check: &Check, runs: &Runs) -> (Outcome, Vec<Answer>) {
     let ratios = [check.max_outage_ratio, check.max_read_p99_ratio, check.max_write_p99_ratio];
     let no_old = never_started(&runs.old);
     let why = no_old.map(|words| {
-        format!("it did not start in {} runs, so nothing is compared: {words}", runs.old.len())
+        format!("failed to start in {} runs, so nothing is compared: {words}", runs.old.len())
     });
     all.extend(why.map(|why| Answer::new(Outcome::Unknown, "the old version", why)));
     for ((name, figure), limit) in
@@ -143,12 +143,12 @@ pub(super) fn judge(check: &Check, runs: &Runs) -> (Outcome, Vec<Answer>) {
     }
     if runs.programs.len() > 1 {
         let names: Vec<String> = runs.programs.iter().map(Program::describe).collect();
-        let why = format!("it changed between the runs: {}", names.join("; "));
-        all.push(Answer::new(Outcome::Unknown, "one program", why));
+        let why = format!("the program changed between runs: {}", names.join("; "));
+        all.push(Answer::new(Outcome::Unknown, "same program in all runs", why));
     }
     if let Some(done) = runs.cut {
         let asked = plural(check.runs().into(), "run");
-        let why = format!("the budget was used up after {done}");
+        let why = format!("the time budget ran out after {done} of them");
         all.push(Answer::new(Outcome::Unknown, asked, why));
     }
     let worst = all.iter().map(|answer| answer.outcome).max().unwrap_or(Outcome::Unknown);
@@ -158,7 +158,7 @@ pub(super) fn judge(check: &Check, runs: &Runs) -> (Outcome, Vec<Answer>) {
 fn safety(check: &Check, runs: &Runs) -> Answer {
     let asked = match check.expect {
         Expected::Valid => "no violation",
-        Expected::Invalid => "the known bug",
+        Expected::Invalid => "the known bug is detected",
     };
     let (outcome, measured) = seen(check, runs);
     Answer::new(outcome, asked, measured)
@@ -175,23 +175,24 @@ fn seen(check: &Check, runs: &Runs) -> (Outcome, String) {
         return (Outcome::Failed, format!("the program did not start in {all} runs: {words}"));
     }
     match (check.expect, broken, valid) {
-        (_, 0, 0) => (Outcome::Unknown, format!("none of {undecided} runs proved anything{why}")),
+        (_, 0, 0) => (Outcome::Unknown, format!("all {undecided} runs were inconclusive{why}")),
         (Expected::Invalid, 0, _) => (Outcome::Failed, format!("not found in {all} runs")),
         (Expected::Invalid, ..) => (Outcome::Passed, format!("found in run {all}")),
         (Expected::Valid, 0, _) if undecided > valid => {
-            (Outcome::Unknown, format!("{undecided} of {all} runs proved nothing{why}"))
+            (Outcome::Unknown, format!("{undecided} of {all} runs were inconclusive{why}"))
         }
         (Expected::Valid, 0, _) => {
             let most = rate_at_most(0, valid as u32) * 100.0;
             // A few runs bound nothing that is worth saying.
-            let bound =
-                (most < 50.0).then(|| format!(": at 95 %, fewer than {most:.0} % have one"));
+            let bound = (most < 50.0).then(|| {
+                format!("; with 95 % confidence, fewer than {most:.0} % of runs have a violation")
+            });
             let runs = plural(valid as u64, "run");
             (Outcome::Passed, format!("none in {runs}{}", bound.unwrap_or_default()))
         }
         (Expected::Valid, ..) => {
             let all = plural(all as u64, "run");
-            (Outcome::Failed, format!("{broken} of {all} broke a promise"))
+            (Outcome::Failed, format!("{broken} of {all} had a violation"))
         }
     }
 }
@@ -201,21 +202,22 @@ fn seen(check: &Check, runs: &Runs) -> (Outcome, String) {
 fn control(runs: &Runs) -> Answer {
     let count = |wanted| runs.old.iter().filter(|run| run.violated == Some(wanted)).count();
     let (outcome, said) = match (count(true), count(false)) {
-        (0, 0) => (Outcome::Unknown, "it proved nothing".to_owned()),
+        (0, 0) => (Outcome::Unknown, "the runs were inconclusive".to_owned()),
         (0, valid) => (Outcome::Passed, format!("no violation in {}", plural(valid as u64, "run"))),
         (broken, _) => {
             let runs = plural(runs.old.len() as u64, "run");
-            (Outcome::Unknown, format!("it broke a promise in {broken} of {runs}"))
+            (Outcome::Unknown, format!("{broken} of {runs} had a violation"))
         }
     };
-    Answer::new(outcome, "control: the old version alone", said)
+    Answer::new(outcome, "control runs with only the old version", said)
 }
 
 /// Whether some nodes never changed their program, in each run that found nothing.
 fn unfinished(runs: &Runs) -> Option<Answer> {
     let is_partial = |run: &Measured| run.skipped > 0 && run.violated != Some(true);
     let is_whole = |run: &Measured| run.skipped == 0 || run.violated == Some(true);
-    let why = "some restarts came after the storm; use a longer `--time`";
+    let why =
+        "some restarts were scheduled after the end of the fault phase; use a longer `--time`";
     let all = &runs.new;
     (all.iter().any(is_partial) && !all.iter().any(is_whole))
         .then(|| Answer::new(Outcome::Unknown, "all nodes upgraded", why))
@@ -226,14 +228,16 @@ fn within(name: &str, limit_ms: f64, figures: Vec<f64>) -> Answer {
     let asked = format!("{name} at most {limit_ms:.0} ms");
     let (all, kept) = (figures.len(), figures.iter().filter(|&&it| it <= limit_ms).count());
     let Some(Span { least, most, .. }) = Span::of(figures) else {
-        return Answer::new(Outcome::Unknown, asked, "nothing was measured");
+        return Answer::new(Outcome::Unknown, asked, "no run produced a measurement");
     };
     let mut said = format!("{least:.0} to {most:.0} ms");
     let outcome = beside((least, most), limit_ms);
     if outcome == Outcome::Unknown {
         let passes = format!("a limit of {:.0} ms would pass", most.ceil());
         said += &format!(
-            "; {kept} of {all} runs kept it and {} missed it, which more runs cannot change: {passes}, or compare with the old version by `against`",
+            "; {kept} of {all} runs met the limit and {} exceeded it, so more runs cannot decide \
+             the check. Either raise the limit ({passes}) or set `against` to compare with the \
+             old version",
             all - kept
         );
     }
@@ -257,14 +261,15 @@ fn relative(name: &str, limit: f64, figure: Figure, runs: &Runs, planned: u32) -
     let ratios: Vec<f64> = pairs.filter_map(ratio).filter(|ratio| ratio.is_finite()).collect();
     match median_interval(&ratios) {
         Some((from, to)) => {
-            let said = format!("{from:.2} to {to:.2} times, at 95 %");
+            let said = format!("{from:.2} to {to:.2} times (95 % confidence interval)");
             Answer::new(beside((from, to), limit), asked, said)
         }
         None => {
             // Some runs may have measured nothing.
             let n_missing = PAIRS_MIN.saturating_sub(ratios.len() as u32);
             let said = format!(
-                "{} of {planned} pairs of runs measured it, too few for a ratio; set `runs` to {} or more",
+                "only {} of {planned} pairs of runs produced a measurement, too few for a ratio; \
+                 set `runs` to {} or more",
                 ratios.len(),
                 planned + n_missing
             );
@@ -352,7 +357,7 @@ mod tests {
         let Answer { outcome, measured: said, .. } =
             within("outage", 500.0, vec![300.0, 501.2, 400.0]);
         assert_eq!(outcome, Outcome::Unknown);
-        assert!(said.contains("2 of 3 runs kept it and 1 missed it"), "{said}");
+        assert!(said.contains("2 of 3 runs met the limit and 1 exceeded it"), "{said}");
         assert!(said.contains("a limit of 502 ms would pass"), "{said}");
     }
 

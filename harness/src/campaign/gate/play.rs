@@ -68,7 +68,7 @@ impl Checked {
             },
             program: None,
             outcome: Outcome::Unknown,
-            reasons: vec!["it was interrupted".into()],
+            reasons: vec!["the release gate was interrupted before this check finished".into()],
             answers: Vec::new(),
             examples: Vec::new(),
             runs: Vec::new(),

@@ -32,14 +32,17 @@ fn headline(checks: &[Checked]) -> String {
     let count = |wanted| checks.iter().filter(|check| check.outcome == wanted).count();
     let (failed, unknown) = (count(Outcome::Failed), count(Outcome::Unknown));
     match (failed, unknown) {
-        (0, 0) if checks.len() == 1 => "It may ship: the check passed".into(),
-        (0, 0) => format!("It may ship: all {} checks passed", checks.len()),
+        (0, 0) if checks.len() == 1 => "The release may ship: the check passed".into(),
+        (0, 0) => format!("The release may ship: all {} checks passed", checks.len()),
         (0, _) => format!(
-            "It is not known whether it may ship: {unknown} of {} decided nothing",
+            "The release gate is inconclusive: {unknown} of {} neither passed nor failed",
             plural(checks.len() as u64, "check")
         ),
         _ => {
-            format!("It must not ship: {failed} of {} failed", plural(checks.len() as u64, "check"))
+            format!(
+                "The release must not ship: {failed} of {} failed",
+                plural(checks.len() as u64, "check")
+            )
         }
     }
 }
@@ -49,8 +52,8 @@ fn programs(checks: &[Checked]) -> Vec<String> {
     let all: BTreeSet<&Program> = sorting::set(checks.iter().filter_map(|it| it.program.as_ref()));
     let told = |program: &Program| {
         let changed = std::fs::metadata(&program.path).and_then(|found| found.modified()).ok();
-        let of =
-            changed.map(|at| DateTime::<Utc>::from(at).format(", of %Y-%m-%d %H:%M").to_string());
+        let of = changed
+            .map(|at| DateTime::<Utc>::from(at).format(", modified %Y-%m-%d %H:%M").to_string());
         shown(&program.describe()) + &of.unwrap_or_default()
     };
     all.into_iter().map(told).collect()
@@ -87,8 +90,10 @@ pub(crate) fn text(checks: &[Checked]) -> String {
 pub(crate) fn markdown(checks: &[Checked]) -> String {
     let programs: String =
         programs(checks).iter().map(|it| format!("Program under test: `{it}`\n\n")).collect();
-    let mut text =
-        format!("## {}\n\n{programs}| check | result | why |\n|---|---|---|\n", headline(checks));
+    let mut text = format!(
+        "## {}\n\n{programs}| check | result | details |\n|---|---|---|\n",
+        headline(checks)
+    );
     // A bar would end the cell, and a tag would be one.
     let cell = |text: &str| shown(text).replace('|', "\\|").replace('<', "&lt;");
     for check in checks {
@@ -128,7 +133,7 @@ pub(crate) fn page(checks: &[Checked], how: &str, out: &Path) -> String {
             section {
                 h2 { "Runs" }
                 @for check in checks { h3 { (shown(&check.name)) } (runs(check)) }
-                p.note { "Times are in ms. Latencies are of operations during the storm." }
+                p.note { "Times are in ms. Latencies are measured during the fault phase." }
                 @if let Some(warning) = debug_warning(checks) { p.note { (warning) } }
             }
         }
@@ -156,7 +161,7 @@ fn answers(check: &Checked, out: &Path) -> Markup {
         @if check.answers.is_empty() {
             @for reason in &check.reasons { p { (sentence(&shown(reason))) } }
         } @else {
-            (table(["asked", "measured", "passed"], check.answers.iter().map(row)))
+            (table(["requirement", "measured", "result"], check.answers.iter().map(row)))
         }
         @for example in &check.examples {
             p.links { (shown(&example.sentence)) (of_run(out, &example.run)) }
@@ -175,10 +180,10 @@ fn runs(check: &Checked) -> Markup {
         // A check that passes with a violation was made to find it.
         let is_wanted = run.violated == Some(true) && check.outcome == Outcome::Passed;
         let verdict = match run.violated {
-            Some(true) if is_wanted => "broke its promise, as expected",
-            Some(true) => "broke its promise",
+            Some(true) if is_wanted => "violation, as expected",
+            Some(true) => "violation",
             Some(false) => "valid",
-            None => "proved nothing",
+            None => "inconclusive",
         };
         let texts = [
             format!("{version}{}", number + 1),
@@ -220,7 +225,7 @@ pub(crate) fn junit(checks: &[Checked]) -> Result<String> {
     }
     let mut report = Report::new("squall");
     report.add_test_suite(suite);
-    report.to_string().context("write JUnit XML")
+    report.to_string().context("cannot write the JUnit XML report")
 }
 
 #[cfg(test)]
@@ -243,10 +248,13 @@ mod tests {
         let passed = check("raft survives", Outcome::Passed);
         let failed = check("reads are fast", Outcome::Failed);
         let unknown = check("writes are fast", Outcome::Unknown);
-        assert!(text(std::slice::from_ref(&passed)).starts_with("It may ship"));
-        assert!(text(&[passed.clone(), unknown.clone()]).starts_with("It is not known"));
+        assert!(text(std::slice::from_ref(&passed)).starts_with("The release may ship"));
+        assert!(
+            text(&[passed.clone(), unknown.clone()])
+                .starts_with("The release gate is inconclusive")
+        );
         insta::assert_snapshot!(text(&[passed.clone(), unknown.clone(), failed.clone()]), @r"
-        It must not ship: 1 of 3 checks failed
+        The release must not ship: 1 of 3 checks failed
 
         passed   raft survives
                  the reason

@@ -31,13 +31,13 @@ pub(crate) fn page(root: &Path, nights: &[Digest], history: &History) -> String 
     let of = |state: State| told.iter().filter(move |failure| failure.state == state);
     let main = html! {
         main {
-            p.crumb { b { "squall" } span { "nights in " (root.display()) } }
+            p.crumb { b { "squall" } span { "campaigns in " (root.display()) } }
             (head(nights, history))
             nav {
                 @for state in State::ALL.into_iter().filter(|state| of(*state).next().is_some()) {
                     a href=(format!("#{}", anchor(state))) { (title(state)) }
                 }
-                a href="#nights" { "Nights" }
+                a href="#nights" { "Campaigns" }
             }
             @for state in State::ALL.into_iter().filter(|state| of(*state).next().is_some()) {
                 section id=(anchor(state)) {
@@ -46,19 +46,19 @@ pub(crate) fn page(root: &Path, nights: &[Digest], history: &History) -> String 
                 }
             }
             @if !rest.is_empty() {
-                p.note { "nights.json tells of " (plural(rest.len() as u64, "more failure")) "." }
+                p.note { "nights.json lists " (plural(rest.len() as u64, "more failure")) "." }
             }
-            section id="nights" { h2 { "Nights" } (list(root, nights, history)) }
+            section id="nights" { h2 { "Campaigns" } (list(root, nights, history)) }
         }
     };
-    frame("squall: nights", Kind::Still, &main)
+    frame("squall: fuzzing campaigns", Kind::Still, &main)
 }
 
 fn head(nights: &[Digest], history: &History) -> Markup {
     let news = history.count(State::New) + history.count(State::BackAgain);
     let open = history.count(State::Ongoing) + history.count(State::Rare);
     let (token, word) = match (news, open) {
-        (0, 0) => ("good", "✓ NOTHING OPEN".to_owned()),
+        (0, 0) => ("good", "✓ NO OPEN FAILURES".to_owned()),
         (0, open) => ("unknown", format!("● {open} OPEN")),
         (news, _) => ("bad", format!("✕ {news} NEW")),
     };
@@ -85,9 +85,9 @@ fn failure(root: &Path, nights: &[Digest], failure: &Failure) -> Markup {
         figure.panel.rate { (over_time(failure, nights).markup()) }
         p.links {
             @if let Some(run) = &example.run { (of_run(root, &root.join(run))) }
-            @if let Some((address, size)) = plan { a href=(address) { "the smaller plan" } " (" (size) ")" }
+            @if let Some((address, size)) = plan { a href=(address) { "minimized plan" } " (" (size) ")" }
         }
-        dl.commands { div { dt { "See it again" } dd { code { (shown(&example.command)) } } } }
+        dl.commands { div { dt { "Reproduce" } dd { code { (shown(&example.command)) } } } }
     }
 }
 
@@ -129,7 +129,8 @@ fn over_time(failure: &Failure, nights: &[Digest]) -> Drawing {
             (text(LEFT + SIZE.0, TOP + SIZE.1 + 18.0, "end", "small", &day(last.at_s)))
         }
     };
-    let name = "Share of runs that showed it, by night, with intervals at 95 %".into();
+    let name =
+        "Share of runs with this failure in each campaign, with 95 % confidence intervals".into();
     Drawing { width: LEFT + SIZE.0 + 10.0, height: TOP + SIZE.1 + 26.0, name, marks }
 }
 
@@ -152,9 +153,9 @@ fn list(root: &Path, nights: &[Digest], history: &History) -> Markup {
     };
     let newest = nights.iter().enumerate().rev().take(NIGHTS_MAX);
     html! {
-        (table(["night", "verdict", "what it says", "new", "seed"], newest.map(row)))
+        (table(["date", "verdict", "summary", "new", "seed"], newest.map(row)))
         @if nights.len() > NIGHTS_MAX {
-            p.note { (count((nights.len() - NIGHTS_MAX) as u64)) " older nights stand in nights.json." }
+            p.note { (count((nights.len() - NIGHTS_MAX) as u64)) " older campaigns are listed in nights.json." }
         }
     }
 }

@@ -111,9 +111,9 @@ impl Shelf {
             }
         }
         if open.len() >= MANY {
-            let nights = plural(open.len() as u64, "night");
+            let nights = plural(open.len() as u64, "campaign");
             stdout::note(&format!(
-                "reading {nights} in {}; only changes are read again",
+                "reading {nights} in {}; later reports read only the campaigns that changed",
                 root.display()
             ));
         }
@@ -157,7 +157,7 @@ impl Shelf {
         let written = stored::write_short(&beside, FORMAT, &Written { history, nights });
         written
             .and_then(|()| fs::rename(&beside, &path))
-            .with_context(|| format!("write {}", path.display()))
+            .with_context(|| format!("cannot write {}", path.display()))
     }
 }
 
@@ -172,8 +172,11 @@ fn read_kept(path: &Path) -> Result<Option<Read>> {
     let format = serde_json::from_slice(&text).map(|format: Format| format.squall_nights);
     if let Some(later) = format.ok().filter(|format| *format != 1) {
         return Err(usage(
-            format!("{}: `{FORMAT}` is {later}, and this release reads 1", path.display()),
-            "remove the file, and it is made again from the nights",
+            format!(
+                "{}: `{FORMAT}` is {later}, but this version of Squall reads only format 1",
+                path.display()
+            ),
+            "remove the file; Squall rebuilds it from the campaign directories",
         ));
     }
     Ok(serde_json::from_slice(&text).ok())

@@ -18,12 +18,12 @@ pub(crate) fn text(nights: &[Digest], history: &History) -> String {
             text += &wrapped(&line, "  ", "    ");
         }
         // A command is pasted whole.
-        let _ = writeln!(text, "  see it: `{}`", shown(&failure.example.command));
+        let _ = writeln!(text, "  reproduce: `{}`", shown(&failure.example.command));
     }
     text
 }
 
-/// `60 nights, 2026-10-26 to 2026-12-24: 1 new failure, 3 ongoing, 2 gone`.
+/// `60 campaigns, 2026-10-26 to 2026-12-24: 1 new failure, 3 ongoing, 2 gone`.
 pub(super) fn headline(nights: &[Digest], history: &History) -> String {
     let states = State::ALL.map(|state| (history.count(state), state));
     let mut states = states.into_iter().filter(|(number, _)| *number > 0);
@@ -32,7 +32,7 @@ pub(super) fn headline(nights: &[Digest], history: &History) -> String {
         .map(|(number, state)| plural(number as u64, &format!("{} failure", state.word())));
     let rest = states.map(|(number, state)| format!("{number} {}", state.word()));
     let said: Vec<String> = first.into_iter().chain(rest).collect();
-    let said = if said.is_empty() { "no failure".to_owned() } else { said.join(", ") };
+    let said = if said.is_empty() { "no failures".to_owned() } else { said.join(", ") };
     let days = match (nights.first(), nights.last()) {
         (Some(first), Some(last)) if day(first.at_s) != day(last.at_s) => {
             format!(", {} to {}", day(first.at_s), day(last.at_s))
@@ -40,7 +40,7 @@ pub(super) fn headline(nights: &[Digest], history: &History) -> String {
         (Some(first), _) => format!(", {}", day(first.at_s)),
         _ => String::new(),
     };
-    format!("{}{days}: {said}", plural(nights.len() as u64, "night"))
+    format!("{}{days}: {said}", plural(nights.len() as u64, "campaign"))
 }
 
 /// Since when, how often, and what is missing until it is gone.
@@ -49,16 +49,16 @@ pub(super) fn facts(failure: &Failure) -> Vec<String> {
     let (first, last) = (sight(&failure.first), sight(&failure.last));
     facts.push(match failure.first.night == failure.last.night {
         true => format!("seen on {first}"),
-        false => format!("first seen on {first}; last on {last}"),
+        false => format!("first seen on {first}; last seen on {last}"),
     });
     let (hits, runs) = failure.rate;
     let (from, to) = failure.rate_interval;
     let (seen, nights) = failure.seen;
-    let nights = format!("in {seen} of {}", plural(nights.into(), "night"));
+    let nights = format!("occurred in {seen} of {}", plural(nights.into(), "campaign"));
     facts.push(match hits {
-        0 => format!("{nights}, but never in a run that was drawn"),
+        0 => format!("{nights}, but never in a randomly generated run on real processes"),
         hits => format!(
-            "{nights}, in {} of {} ({} to {} % at 95 %)",
+            "{nights} and in {} of {} (95 % confidence interval: {} to {} %)",
             count(hits.into()),
             plural(runs.into(), "run"),
             share(from),
@@ -68,7 +68,7 @@ pub(super) fn facts(failure: &Failure) -> Vec<String> {
     if !failure.came_back.is_empty() {
         let times = failure.came_back.len() as u64;
         facts.push(format!(
-            "it was gone before, and came back {}",
+            "was considered fixed, but came back {}",
             match times {
                 1 => "once".to_owned(),
                 times => format!("{times} times"),
@@ -77,11 +77,11 @@ pub(super) fn facts(failure: &Failure) -> Vec<String> {
     }
     if let Some(to_go) = failure.to_go {
         facts.push(format!(
-            "not seen in the last night; {} more until it counts as gone",
+            "not seen in the latest campaign; considered fixed after another {}",
             plural(to_go.into(), "clean run")
         ));
     } else if failure.state == State::Rare {
-        facts.push("too rare for nights like these to say when it is gone".into());
+        facts.push("the failure is too rare for campaigns of this size to confirm a fix".into());
     }
     facts
 }

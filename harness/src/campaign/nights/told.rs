@@ -60,7 +60,7 @@ impl Told {
         let path = folder.join(SUMMARY);
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            text => text.with_context(|| format!("read {}", path.display()))?,
+            text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
         // Other tools have files of this name.
         if !text.contains("\"squall_fuzz\"") {
@@ -74,7 +74,7 @@ impl Told {
         let format: Format = codec::from_json(&text).map_err(|error| refusal(error.to_string()))?;
         if format.squall_fuzz != FORMAT {
             return Err(refusal(format!(
-                "`squall_fuzz` is {}, but this version reads {FORMAT}",
+                "`squall_fuzz` is {}, but this version of Squall reads only format {FORMAT}",
                 format.squall_fuzz
             )));
         }
@@ -94,7 +94,7 @@ impl Told {
             at_s: 0,
             seed: self.seed,
             verdict: self.verdict,
-            headline: plural(self.groups.len() as u64, "different failure"),
+            headline: plural(self.groups.len() as u64, "distinct failure"),
             with: None,
             tested: Default::default(),
             found: Vec::new(),

@@ -64,7 +64,8 @@ pub(crate) fn remember(history: &History, words: &[String]) -> Result<Remembered
         }
     };
     schedule(&mut plan, &timeline, began_ns, &mut left_out);
-    plan.validate().map_err(|error| anyhow!("the plan made of this history: {error}"))?;
+    plan.validate()
+        .map_err(|error| anyhow!("the plan reconstructed from this history is invalid: {error}"))?;
     Ok(Remembered { plan, left_out })
 }
 
@@ -77,8 +78,8 @@ fn told(header: Option<&Header>, words: &[String]) -> Result<Vec<String>> {
     }
     if said.is_empty() && !names_system {
         return Err(usage(
-            "this history does not say which system it was recorded from",
-            "say it: `squall replay FILE -- etcd --serializable`",
+            "this history does not specify which system it was recorded from",
+            "name the system after `--`, for example `squall replay FILE -- etcd --serializable`",
         ));
     }
     let flag = |word: &String| word.split('=').next().unwrap_or_default().to_owned();
@@ -184,7 +185,7 @@ fn schedule(plan: &mut Plan, timeline: &Timeline, began_ns: u64, left_out: &mut 
     for injected in timeline.injected() {
         match again(injected) {
             Some(injection) => schedule.push(injection),
-            None => left_out.push(format!("{} cannot be injected again", injected.name())),
+            None => left_out.push(format!("{} cannot be replayed", injected.name())),
         }
     }
     schedule.light_sort_by_key(|injection| (injection.at_ms, injection.id));
@@ -211,8 +212,11 @@ fn script(
     left_out: &mut Vec<String>,
 ) {
     if plan.workload.has_more_than_objects() {
-        return left_out
-            .push("transactions are drawn from the seed, not repeated one by one".into());
+        return left_out.push(
+            "the recorded transactions are not replayed; new transactions are generated from \
+                 the seed"
+                .into(),
+        );
     }
     let end_ns = timeline.phase_began_ns("final").unwrap_or(u64::MAX);
     let load: Vec<&Operation> =
@@ -236,12 +240,12 @@ fn script(
         });
     }
     for (name, count) in unknown {
-        left_out.push(format!("{count} operations `{name}` cannot be repeated"));
+        left_out.push(format!("{count} `{name}` operations cannot be replayed"));
     }
     script.light_sort_by_key(|scripted| scripted.at_us);
     if script.len() > SCRIPT_MAX {
         left_out.push(format!(
-            "{} of {} operations are left out: at most {SCRIPT_MAX} can be repeated",
+            "{} of {} operations are skipped, because at most {SCRIPT_MAX} can be replayed",
             script.len() - SCRIPT_MAX,
             script.len()
         ));
@@ -339,7 +343,7 @@ mod tests {
         let words = ["etcd", "--serializable"].map(str::to_owned);
         let Remembered { plan, left_out } = remember(&history(foreign), &words).expect("a plan");
         assert_eq!(plan.system.name(), "etcd");
-        assert_eq!(left_out, ["1 operations `dance` cannot be repeated"]);
+        assert_eq!(left_out, ["1 `dance` operations cannot be replayed"]);
         let said: Vec<_> =
             plan.script.iter().map(|it| (it.client, it.at_us, it.f, it.value)).collect();
         assert_eq!(
@@ -376,7 +380,7 @@ mod tests {
             kill.struck.as_ref().map(|struck| &struck.nodes[..]),
             Some(&["n2".to_owned()][..])
         );
-        assert_eq!(left_out, ["fault 1 (pause) cannot be injected again"]);
+        assert_eq!(left_out, ["fault 1 (pause) cannot be replayed"]);
     }
 
     #[test]

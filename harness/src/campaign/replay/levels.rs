@@ -30,19 +30,23 @@ const HITS: u32 = 3;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Level {
-    /// The faults at the same times, on the same nodes
+    /// Inject the faults at the recorded times, on the recorded nodes
     Recorded,
-    /// The plan as it was drawn: roles are looked for anew
+    /// Run the plan as the seed generated it; targets such as the leader are resolved again
     Seed,
-    /// Each fault waits for what came before it, such as an append, and hits the same role
+    /// Trigger each fault on the event that preceded it, such as a log append, and target a
+    /// node with the same role
     Events,
-    /// The same, but at an append of the leader, before others have the entry
+    /// Like `events`, but trigger on a log append at the leader, before the entry is replicated
     Leader,
-    /// The same, and where leadership or members were moved, the leader stops for a while instead
+    /// Like `leader`, but pause the leader in place of each leadership transfer or membership
+    /// change
     Stall,
-    /// Whichever of these brings the violation back most often; each is tried up to 10 times
+    /// Try each level above up to 10 times, and use the one that reproduces the violation most
+    /// often
     Best,
-    /// quorum, raft: the plan in virtual time, without processes, with a new seed for each run
+    /// Run the plan in the deterministic simulator, with a new seed for each run (quorum and raft
+    /// only)
     Simulator,
 }
 
@@ -84,7 +88,7 @@ pub(crate) fn plan(
                 _ => Tail::Stalled,
             };
             triggered(recorded, input, history, tail)?
-                .ok_or_else(|| refuse("this run has no fault that could wait for an event"))
+                .ok_or_else(|| refuse("this run has no fault that can be triggered by an event"))
         }
     }
 }
@@ -140,7 +144,10 @@ pub(crate) fn best(
     trials.clean();
     let hits: Vec<String> =
         plans.iter().map(|(level, _, hits)| format!("{level} {hits}")).collect();
-    stdout::note(&format!("violations in {tries} tries of each level: {}", hits.join(", ")));
+    stdout::note(&format!(
+        "violations in {tries} attempts at each replay level: {}",
+        hits.join(", ")
+    ));
     plans.reverse();
     Ok(plans.into_iter().max_by_key(|(_, _, hits)| *hits).map(|(level, plan, _)| (level, plan)))
 }
@@ -165,10 +172,13 @@ pub(crate) fn simulate(plan: &Plan, wanted: Option<&Broken>, runs: u32) -> Resul
     let (from, to) = wilson(hits, runs);
     let (from, to) = (from * 100.0, to * 100.0);
     stdout::print(&format!(
-        "the violation came in {hits} of {runs} simulated runs: {from:.0} to {to:.0} % at 95 %\n"
+        "the violation reproduced in {hits} of {runs} simulated runs (95 % confidence interval: \
+         {from:.0} to {to:.0} %)\n"
     ));
     if let Some(seed) = first {
-        stdout::print(&format!("the simulator shows it every time with seed {seed}\n"));
+        stdout::print(&format!(
+            "the simulator reproduces the violation deterministically with seed {seed}\n"
+        ));
     }
     Ok(if hits > 0 { exit::INVALID } else { exit::VALID })
 }

@@ -52,7 +52,7 @@ impl Recalled {
                     Err(error) => stdout::note(&format!("{error:#}")),
                 }
             }
-            stdout::note("this run has no plan that can be read; its history says what was done");
+            stdout::note("this run has no readable plan; reconstructing the plan from its history");
         }
         if let Input::File(path) = input
             && words.is_empty()
@@ -76,7 +76,7 @@ impl Recalled {
         match then.again(system) {
             Ok(program) => Ok(Some(program)),
             Err(why) => {
-                stdout::note(&format!("{why:#}; the usual program is tested instead"));
+                stdout::note(&format!("{why:#}; testing the default program instead"));
                 Ok(None)
             }
         }
@@ -102,11 +102,14 @@ impl Recalled {
             return Ok(());
         }
         if is_fix {
-            stdout::note(&format!("{name} has changed since that run; what it says now is tested"));
+            stdout::note(&format!(
+                "{name} has changed since the original run; testing its current contents"
+            ));
             self.plan = now;
         } else {
             stdout::note(&format!(
-                "{name} has changed since; this is made again with what it said then, and `--fixed` tests what it says now"
+                "{name} has changed since the original run; this replay uses the original \
+                 contents (use `--fixed` to test the current contents)"
             ));
         }
         Ok(())
@@ -118,14 +121,16 @@ impl Recalled {
         let here = Machine::here();
         let there = input.folder().and_then(Machine::of_run);
         let differences = there.map(|there| here.differences(&there)).unwrap_or_default();
-        differences.iter().for_each(|what| stdout::note(&format!("another machine: {what}")));
+        differences.iter().for_each(|what| {
+            stdout::note(&format!("this machine differs from the original run's: {what}"))
+        });
         let system = &self.plan.system;
         let now = self.program_to_test(args)?;
         if let Some(then) = &self.then {
             let now = now.clone().map_or_else(|| Program::usual(system), Ok);
             if let Some(now) = now.ok().filter(|now| now.sha256 != then.sha256) {
-                stdout::note(&format!("another program: {}", now.describe()));
-                stdout::note(&format!("  that run tested {}", then.describe()));
+                stdout::note(&format!("testing a different program: {}", now.describe()));
+                stdout::note(&format!("  the original run tested {}", then.describe()));
             }
         }
         Ok(now.iter().map(|program| program::word(&program.path).into()).collect())
@@ -171,8 +176,8 @@ impl Broken {
         let run = input.folder().map(RunFolder::typed);
         let other = run.and_then(|run| RunFolder::newest(run.parent()?, is_broken));
         let such = other.map(|run| format!(", such as `{}`", run.typed().display()));
-        let hint = format!("name a run whose verdict is invalid{}", such.unwrap_or_default());
-        Err(usage("this run broke no rule", &hint))
+        let hint = format!("choose a run whose verdict is invalid{}", such.unwrap_or_default());
+        Err(usage("this run has no violation", &hint))
     }
 
     /// The group of failures that it belongs to.

@@ -54,15 +54,15 @@ pub(crate) enum Cut {
 impl fmt::Display for Cut {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Cut::Until { at_ms } => write!(formatter, "all after {at_ms} ms"),
+            Cut::Until { at_ms } => write!(formatter, "everything after {at_ms} ms"),
             Cut::Fault { kind, id } => write!(formatter, "{kind} {id}"),
             Cut::Workload(label) => write!(formatter, "the workload {label}"),
             Cut::Nodes(nodes) => write!(formatter, "all but {nodes} nodes"),
             Cut::Clients(clients) => write!(formatter, "all but {clients} clients"),
-            Cut::KeysAtOnce => formatter.write_str("keys used at the same time"),
-            Cut::LastingKeys => formatter.write_str("lasting keys"),
+            Cut::KeysAtOnce => formatter.write_str("concurrent use of several keys"),
+            Cut::LastingKeys => formatter.write_str("the long-lived keys"),
             Cut::OtherKeys(key) => write!(formatter, "all keys but `{key}`"),
-            Cut::Half { id, .. } => write!(formatter, "half of the time of fault {id}"),
+            Cut::Half { id, .. } => write!(formatter, "half of the duration of fault {id}"),
             Cut::Head => formatter.write_str("the time before the first fault"),
         }
     }

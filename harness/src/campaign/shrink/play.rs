@@ -104,7 +104,7 @@ pub(crate) fn play(options: &Options) -> Result<Shrunk> {
     let plan = match before {
         Some(plan) if player.store.state.before.hits > 0 => {
             let steps = player.store.state.steps.len();
-            stdout::note(&format!("goes on after {steps} steps in {}", options.to.display()));
+            stdout::note(&format!("resuming after {steps} steps in {}", options.to.display()));
             plan
         }
         _ => player.begin(options)?,
@@ -154,7 +154,10 @@ impl Player {
                 break;
             }
             let seen = best.1.text();
-            stdout::note(&format!("it came in {seen}; now the faults wait for other events"));
+            stdout::note(&format!(
+                "the violation reproduced in {seen}; now trying different trigger events for the \
+                 faults"
+            ));
             let rate = self.measure(triggered, HITS_FIRST, RUNS_FEW)?;
             // Equal hits in fewer runs are a higher rate.
             if (rate.hits, best.1.runs) > (best.1.hits, rate.runs) {
@@ -169,7 +172,7 @@ impl Player {
         let (plan, rate) = best;
         self.store.state.before = rate;
         if rate.hits > 0 {
-            stdout::note(&format!("the violation came again in {}", rate.text()));
+            stdout::note(&format!("the violation reproduced in {}", rate.text()));
         }
         self.store.begin(&plan)?;
         Ok(plan)
@@ -199,7 +202,10 @@ impl Player {
             }
             // It came once and hardly ever again: the step before is worth more.
             let Some(larger) = self.store.take_back()? else { break };
-            stdout::note("the smallest plan did not fail again; the one before is measured");
+            stdout::note(
+                "the smallest plan did not reproduce the violation; measuring the previous plan \
+                 instead",
+            );
             self.store.state.after = Rate::default();
             plan = larger;
         }
@@ -251,7 +257,7 @@ impl Player {
                 self.store.keep_example(folder);
             }
             (Seen::Other(group), folder) if self.store.note_other(group, folder.as_ref())? => {
-                stdout::note(&format!("another violation: {group}"));
+                stdout::note(&format!("found a different violation: {group}"));
             }
             (Seen::Nothing, None) if !last_words.is_empty() => stdout::note(&last_words),
             _ => {}
@@ -293,7 +299,7 @@ impl Oracle for Player {
     fn keep(&mut self, plan: &Plan, left_out: &[Cut]) -> Result<()> {
         let what: Vec<String> = left_out.iter().map(ToString::to_string).collect();
         stdout::note(&format!(
-            "run {}: it does not need {}",
+            "run {}: the violation still reproduces after removing {}",
             self.store.state.runs,
             what.join(", ")
         ));

@@ -13,16 +13,19 @@ pub(crate) fn text(shrunk: &Shrunk, folder: &Path) -> String {
     let mut text = String::new();
     let mut lines = Vec::new();
     if state.before.hits == 0 {
-        text.push_str("UNKNOWN  the violation did not come again\n");
-        lines.push(format!("it came in {}", state.before.text()));
+        text.push_str("UNKNOWN  the violation did not reproduce\n");
+        lines.push(format!("reproduced in {}", state.before.text()));
     } else {
-        let _ = writeln!(text, "INVALID  with {}", size(plan));
+        let _ = writeln!(text, "INVALID  minimized to {}", size(plan));
         lines.extend(result(shrunk));
     }
     for (group, other) in &state.others {
         let at = other.folder.as_ref().map(|name| format!(", {}", folder.join(name).display()));
         let seen = plural(other.seen.into(), "run");
-        lines.push(format!("another violation: {group}: {seen}{}", at.unwrap_or_default()));
+        lines.push(format!(
+            "also found a different violation: {group}: {seen}{}",
+            at.unwrap_or_default()
+        ));
     }
     let minutes = shrunk.took.as_secs().div_ceil(60);
     lines.push(format!("{} in {minutes} min", plural(state.runs.into(), "run")));
@@ -38,7 +41,7 @@ pub(crate) fn size(plan: &Plan) -> String {
     let nodes = plural(plan.system.nodes().into(), "node");
     let clients = plural(plan.workload.clients().into(), "client");
     let seconds = plan.timing.total_ms() as f64 / 1_000.0;
-    format!("{faults}, {nodes} and {clients}, in {seconds:.1} s")
+    format!("{faults}, {nodes} and {clients}, lasting {seconds:.1} s")
 }
 
 /// The smallest plan, its rate, and what to type.
@@ -47,21 +50,23 @@ fn result(shrunk: &Shrunk) -> Vec<String> {
     let mut lines = vec![state.wanted.clone()];
     lines.extend(plan.schedule.iter().map(fault));
     lines.push(match state.after.runs {
-        0 => "how often it comes again was not measured".into(),
-        _ => format!("it came again in {}", state.after.text()),
+        0 => "the reproduction rate was not measured".into(),
+        _ => format!("reproduced in {}", state.after.text()),
     });
     if !state.finished {
-        lines.push("there may be a smaller plan; the same command goes on".into());
+        lines.push(
+            "a smaller plan may exist; run the same command again to continue shrinking".into(),
+        );
     }
     let words = shrunk.words.iter().map(|word| format!(" {}", word.display()));
     let words: String = words.collect();
     let file = shrunk.file.display();
     lines.push(match shrunk.simulated {
-        true => format!("run it: `squall sim {file} --runs 100`"),
-        false => format!("run it: `squall run --plan {file}{words}`"),
+        true => format!("run the minimized plan: `squall sim {file} --runs 100`"),
+        false => format!("run the minimized plan: `squall run --plan {file}{words}`"),
     });
     let example = shrunk.example.iter();
-    lines.extend(example.map(|run| format!("a run that failed: {}", run.root().display())));
+    lines.extend(example.map(|run| format!("example of a failed run: {}", run.root().display())));
     lines
 }
 

@@ -81,8 +81,9 @@ pub fn visit(options: &Options) -> Result<Visit> {
 pub(crate) fn visit_with(options: &Options, hints: bool) -> Result<Visit> {
     if !bugs::COMPILED {
         return Err(crate::exit::usage(
-            "this build has no planted bugs",
-            "build one that does with `cargo build --release --features bugs`, then run `target/release/squall zoo`",
+            "this build of Squall does not include the planted bugs",
+            "build with `cargo build --release --features bugs`, then run `target/release/squall \
+             zoo`",
         ));
     }
     let subjects: Vec<Subject> = Subject::all()
@@ -104,8 +105,8 @@ pub(crate) fn visit_with(options: &Options, hints: bool) -> Result<Visit> {
     let mut json = codec::pretty(&score);
     json.push('\n');
     let text = crate::campaign::zoo::report::text(&score_lines(&score), &summary(&score));
-    fs::write(options.folder.join("zoo.json"), &json).context("write zoo.json")?;
-    fs::write(options.folder.join("zoo.txt"), &text).context("write zoo.txt")?;
+    fs::write(options.folder.join("zoo.json"), &json).context("cannot write zoo.json")?;
+    fs::write(options.folder.join("zoo.txt"), &text).context("cannot write zoo.txt")?;
     Ok(Visit { text, found: score.found, false_alarms: score.false_alarms, interrupted, json })
 }
 
@@ -176,8 +177,8 @@ impl Zoo<'_> {
         if first || (card.control && reported) || outcome.verdict.is_none() {
             let rules: Vec<&str> = outcome.rules.iter().map(String::as_str).collect();
             let what = match (outcome.verdict.is_none(), card.control) {
-                (true, _) => format!("left no verdict: {}", outcome.last_words),
-                (false, true) => format!("FALSE ALARM by {}", rules.join(", ")),
+                (true, _) => format!("a run ended without a verdict: {}", outcome.last_words),
+                (false, true) => format!("FALSE POSITIVE reported by {}", rules.join(", ")),
                 (false, false) => format!("found by {} in run {}", rules.join(", "), card.runs),
             };
             stdout::note(&format!(
@@ -195,7 +196,7 @@ impl Zoo<'_> {
 
 fn remove(folder: &Path) {
     if let Err(error) = fs::remove_dir_all(folder) {
-        tracing::warn!(folder = %folder.display(), %error, "cannot remove the folder of a run");
+        tracing::warn!(folder = %folder.display(), %error, "cannot remove the directory of a run");
     }
 }
 
@@ -238,26 +239,30 @@ fn summary(score: &Score<'_>) -> Vec<String> {
             "found without the nodes' traces: {} of {} bugs",
             score.found_without_traces, score.bugs
         ),
-        format!("found by rule: {}", by.join(", ")),
+        format!("bugs found by each checker: {}", by.join(", ")),
         format!(
-            "median time to detection {} of runs (95 %: {} to {})",
+            "median run time until detection: {} (95 % confidence interval: {} to {})",
             seconds(time.seconds),
             seconds(time.from),
             seconds(time.to)
         ),
-        format!("controls: {} false alarms in {} runs", score.false_alarms, score.control_runs),
+        format!(
+            "control runs without a bug: {} false positives in {} runs",
+            score.false_alarms, score.control_runs
+        ),
     ];
     let undecided: u32 = score.cards.iter().flat_map(|card| card.undecided.values()).sum();
     if undecided > 0 {
         lines.push(format!(
-            "{undecided} more runs proved nothing and are not counted above; zoo.json lists them"
+            "{undecided} more runs were inconclusive and are not counted above; zoo.json lists \
+             them"
         ));
     }
     let unseen =
         score.cards.iter().filter(|it| !it.control && it.hits > 0 && it.hits_without_traces == 0);
     let unseen: Vec<&str> = unseen.map(|card| card.id).collect();
     if !unseen.is_empty() {
-        lines.push(format!("found by traces only: {}", unseen.join(", ")));
+        lines.push(format!("found only in the nodes' traces: {}", unseen.join(", ")));
     }
     let missed: Vec<&str> = score.missed().into_iter().collect();
     if !missed.is_empty() {

@@ -27,7 +27,7 @@ pub(crate) fn text(lines: &[Line], summary: &[String]) -> String {
     let is_simulated = lines.iter().any(|line| line.simulated.is_some());
     let column = |cell: String| is_simulated.then_some(cell);
     let headings: Vec<&str> =
-        ["id", "what", "runs", "hits", "no traces", "rate at 95 %", "first hit"]
+        ["id", "bug", "runs", "hits", "no traces", "rate 95 % CI", "first hit"]
             .into_iter()
             .chain(is_simulated.then_some("simulated"))
             .collect();
@@ -47,7 +47,7 @@ pub(crate) fn text(lines: &[Line], summary: &[String]) -> String {
             line.simulated.map_or_else(|| "-".into(), |(hits, runs)| format!("{hits} of {runs}"));
         table.row(cells.into_iter().chain(column(simulated)));
     }
-    let by = std::iter::once("by".to_owned()).chain(lines.iter().map(|line| rules(&line.rules)));
+    let by = std::iter::once("rules".to_owned()).chain(lines.iter().map(|line| rules(&line.rules)));
     let rows = table.lines().into_iter().zip(by);
     let mut text: String =
         rows.map(|(row, by)| format!("{row}  {by}").trim_end().to_owned() + "\n").collect();
@@ -102,7 +102,7 @@ mod tests {
             line("C2 raft", 0, None, &[]),
         ];
         insta::assert_snapshot!(text(&lines, &["found 1 of 1 bugs".into()]), @r"
-    id       what                  runs  hits  no traces  rate at 95 %  first hit  by
+    id       bug                   runs  hits  no traces  rate 95 % CI  first hit  rules
     R04      does something wrong    14     2          1     4 to 40 %       31 s  linearizability 1, trace T8 2
     R08      does something wrong    14     9          4     4 to 40 %        9 s  trace T1 9, trace T6 3, trace T7 3, trace T9 2 and 2 more
     C2 raft  does something wrong    14     0          0     4 to 40 %          -
@@ -125,7 +125,7 @@ mod tests {
             rules: Vec::new(),
         };
         insta::assert_snapshot!(text(&[line("R04", Some((7, 20))), line("R05", None)], &[]), @r"
-    id   what                  runs  hits  no traces  rate at 95 %  first hit  simulated  by
+    id   bug                   runs  hits  no traces  rate 95 % CI  first hit  simulated  rules
     R04  does something wrong     0     0          0    0 to 100 %          -    7 of 20
     R05  does something wrong     0     0          0    0 to 100 %          -          -
     ");

@@ -44,7 +44,7 @@ pub(super) fn tally(subject: Subject, seed: u64, runs: u32) -> Result<Tally> {
         let faults = if number % 2 == 0 { Faults::Expected } else { Faults::Storm };
         let plan = of_words(&subject.arguments(faults, seed + u64::from(number)))?;
         let report = simulate(&plan, &Options::default()).map_err(anyhow::Error::msg)?;
-        let judgement = report.judgement.context("a simulated run was not judged")?;
+        let judgement = report.judgement.context("cannot check a simulated run")?;
         tally.runs += 1;
         match judgement.verdict {
             Verdict::Valid => {}

@@ -76,7 +76,7 @@ impl Subject {
         match self {
             Subject::Bug(bug) => BugInfo::of(bug).what,
             Subject::Unmodified(_) => "the store without a bug",
-            Subject::Distant(_) => "the store without a bug, in distant racks",
+            Subject::Distant(_) => "the store without a bug, with latency between racks",
             Subject::Harmless => squall_node::bugs::HARMLESS.what,
         }
     }

@@ -64,7 +64,8 @@ impl<'a> Writer<'a> {
         let About { mode, user, group, time_s } = about;
         let path = path.as_os_str().as_bytes();
         let name = path.strip_prefix(b"/").unwrap_or(path);
-        let too_long = || io::Error::other("a file of 4 GB or more does not fit into an archive");
+        let too_long =
+            || io::Error::other("a file of 4 GB or more does not fit into the VM's initramfs");
         let size = u32::try_from(bytes.len()).map_err(|_| too_long())?;
         self.number += 1;
         let links = if mode & FOLDER == FOLDER { 2 } else { 1 };

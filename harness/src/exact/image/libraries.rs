@@ -30,22 +30,24 @@ pub(super) fn may_need(file: &Path) -> bool {
 /// A usage error, if one is missing here.
 pub(super) fn of(program: &Path) -> Result<Vec<PathBuf>> {
     let mut head = Vec::new();
-    let file = File::open(program).with_context(|| format!("read {}", program.display()))?;
+    let file = File::open(program).with_context(|| format!("cannot read {}", program.display()))?;
     file.take(HEAD_BYTES)
         .read_to_end(&mut head)
-        .with_context(|| format!("read {}", program.display()))?;
+        .with_context(|| format!("cannot read {}", program.display()))?;
     let Some(loader) = loader_in(&head) else { return Ok(Vec::new()) };
     let said = Command::new(&loader)
         .arg("--list")
         .arg(program)
         .stdin(Stdio::null())
         .output()
-        .with_context(|| format!("ask {} for libraries", loader.display()))?;
+        .with_context(|| format!("cannot list the shared libraries with {}", loader.display()))?;
     let (found, missing) = read_list(&String::from_utf8_lossy(&said.stdout));
     if let Some(missing) = missing {
-        let message =
-            format!("{} needs the library {missing}, which is missing", program.display());
-        return Err(usage(message, "install it, or name its folder in LD_LIBRARY_PATH"));
+        let message = format!(
+            "{} needs the shared library {missing}, which was not found",
+            program.display()
+        );
+        return Err(usage(message, "install the library, or add its directory to LD_LIBRARY_PATH"));
     }
     // A static program has no list.
     Ok(if found.is_empty() { found } else { found.into_iter().chain([loader]).collect() })

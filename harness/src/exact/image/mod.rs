@@ -77,7 +77,7 @@ impl Image {
     /// # Errors
     /// If it cannot be read.
     pub(super) fn add(&mut self, path: &Path) -> Result<PathBuf> {
-        let cannot_read = || format!("read {}", path.display());
+        let cannot_read = || format!("cannot read {}", path.display());
         let mut left: Vec<PathBuf> = parts(path);
         let (mut at, mut links) = (PathBuf::from("/"), 0);
         while let Some(part) = left.pop() {
@@ -90,7 +90,7 @@ impl Image {
             if data.is_symlink() {
                 links += 1;
                 if links > LINKS_MAX {
-                    bail!("read {}: links lead in a circle", path.display());
+                    bail!("cannot read {}: too many levels of symbolic links", path.display());
                 }
                 let target = fs::read_link(&next).with_context(cannot_read)?;
                 if target.is_absolute() {
@@ -115,12 +115,12 @@ impl Image {
         if self.bytes > BYTES_MAX {
             return Err(usage(
                 format!(
-                    "the programs of this run take more than {} MB, which is too much for an \
-                     emulated machine; the last one is {}",
+                    "the programs of this run exceed the VM's limit of {} MB; the last file added \
+                     was {}",
                     BYTES_MAX >> 20,
                     path.display()
                 ),
-                "leave out `--exact`, or name a smaller program with `--program`",
+                "run without `--exact`, or choose a smaller program with `--program`",
             ));
         }
         self.entries.insert(path.to_owned(), Entry::File(about));
@@ -139,10 +139,11 @@ impl Image {
         let mut added = Vec::new();
         let mut open = vec![self.add(folder)?];
         while let Some(folder) = open.pop() {
-            let entries =
-                fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))?;
+            let entries = fs::read_dir(&folder)
+                .with_context(|| format!("cannot read {}", folder.display()))?;
             for entry in entries {
-                let path = entry.with_context(|| format!("read {}", folder.display()))?.path();
+                let path =
+                    entry.with_context(|| format!("cannot read {}", folder.display()))?.path();
                 if !wanted(&path) {
                     continue;
                 }
@@ -168,7 +169,7 @@ impl Image {
     pub(super) fn add_root(&mut self, root: &Path) -> Result<()> {
         let mut open = vec![self.add(root)?];
         while let Some(path) = open.pop() {
-            let cannot_read = || format!("read {}", path.display());
+            let cannot_read = || format!("cannot read {}", path.display());
             let data = fs::symlink_metadata(&path).with_context(cannot_read)?;
             if data.is_dir() {
                 for entry in fs::read_dir(&path).with_context(cannot_read)? {
@@ -277,7 +278,7 @@ impl Image {
     pub(super) fn write(&self, out: &mut dyn Write) -> Result<()> {
         let mut archive = cpio::Writer::new(out);
         for (path, entry) in &self.entries {
-            let cannot = || format!("put {} into the image", path.display());
+            let cannot = || format!("cannot add {} to the VM image", path.display());
             match entry {
                 Entry::Folder => {
                     // Scratch space stays open to all.
@@ -295,7 +296,7 @@ impl Image {
             }
             .with_context(cannot)?;
         }
-        archive.end().context("end the image")
+        archive.end().context("cannot finish the VM image")
     }
 }
 
@@ -332,7 +333,7 @@ mod tests {
         assert!(matches!(image.entries[&root.join("v2/store")], Entry::File(_)));
         symlink("again", root.join("again")).unwrap();
         let why = image.add(&root.join("again")).unwrap_err().to_string();
-        assert!(why.ends_with("links lead in a circle"), "{why}");
+        assert!(why.ends_with("too many levels of symbolic links"), "{why}");
     }
 
     #[test]

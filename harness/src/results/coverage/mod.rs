@@ -113,6 +113,19 @@ pub(crate) fn name(state: &str) -> String {
     format!("{hash:08x}")
 }
 
+/// How reports describe a rare state. Its name is stored in campaigns, and so never changes.
+pub(crate) fn describe_rare(state: &str) -> &str {
+    match state {
+        "a hint handed over" => "hinted handoff",
+        "a replica mended by anti-entropy" => "anti-entropy repair",
+        "a tombstone let go" => "tombstone garbage collection",
+        "entries cut off a log" => "log truncation",
+        "a snapshot taken over" => "snapshot installation",
+        "members changed under a fault" => "membership change during a fault",
+        state => state,
+    }
+}
+
 /// The rare states that runs of a system can reach.
 pub(crate) fn rare_states(system: &str) -> &'static [&'static str] {
     match system {

@@ -24,7 +24,7 @@ pub(super) fn maps(cells: &[Cell]) -> Vec<(String, Drawing)> {
             cells.iter().filter(|cell| kind(cell) == Some(*kind_wanted)).collect();
         let (replicas, write_back) = kind_wanted;
         let name = format!(
-            "N={replicas}, {} write-back: runs that broke their promise",
+            "N={replicas}, {} write-back: runs with a violation",
             if *write_back { "with" } else { "without" }
         );
         (name.clone(), map(name, &of_kind, *replicas))

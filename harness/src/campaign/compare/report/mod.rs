@@ -78,28 +78,38 @@ pub(crate) fn text(report: &Report<'_>) -> String {
     let is_marked = |place: usize| report.beside[place].iter().any(|it| it.parts);
     add(&mut text, cells, &MAIN, &|place, _| is_marked(place));
     text.push_str(
-        "  broken: runs that were not linearizable; theory: whether it must hold\n  \
-         stale: reads that surely missed a newer write; times in ms, medians of runs\n  \
-         served: operations that succeeded, of those due\n",
+        "  failed: runs that were not linearizable; theory: is linearizability expected?\n  \
+         stale: share of reads that definitely missed a newer write\n  read, write, p99: p50 and \
+         p99 latency in ms (median over all runs)\n  served: share of the scheduled operations \
+         that succeeded\n",
     );
     if cells.iter().any(|cell| cell.sum(|run| run.staleness.violations) > 0) {
         let is_wrong = |_, cell: &Cell| cell.sum(|run| run.staleness.violations) > 0;
-        text.push_str("\nHow wrong it was\n");
+        text.push_str("\nSeverity of the violations\n");
         let wrong: Vec<Cell> = cells.iter().filter(|cell| is_wrong(0, cell)).cloned().collect();
         add(&mut text, &wrong, &WRONG, &|_, _| false);
-        text.push_str("  per 10k: values that fit into no order, for 10 000 operations\n");
-        text.push_str("  k: reads see one of the last k values; Δ: by how many ms too late\n");
-        text.push_str("  own, back: reads that missed their client's write, or went back\n");
+        text.push_str(
+            "  per 10k: values that no order of writes explains, per 10 000 operations\n",
+        );
+        text.push_str(
+            "  k: reads return one of the last k values; Δ: staleness in ms\n  lost: lost writes; \
+             example: size of the smallest counterexample\n",
+        );
+        text.push_str("  own: read-your-writes violations; back: monotonic-reads violations\n");
     }
     text.push_str("\nOutages\n");
     add(&mut text, cells, &OUTAGES, &|_, _| false);
     text.push_str(
-        "  outage: the longest time without an answer, in ms; available: share of time\n",
+        "  outage: longest time without a response, in ms\n  available: share of the time without \
+         an outage\n",
     );
-    text.push_str("\nFaults and costs\n");
+    text.push_str("\nRecovery and overhead\n");
     add(&mut text, cells, &COSTS, &|_, _| false);
-    text.push_str("  first ok, healed: ms from a fault, or its heal, to the next success\n");
-    text.push_str("  equal: ms from the last heal until all replicas were equal\n");
+    text.push_str(
+        "  first ok: ms from the start of a fault to the next successful operation\n  healed: ms \
+         from the end of a fault to the next successful operation\n",
+    );
+    text.push_str("  in sync: ms from the end of the last fault until all replicas converged\n");
     report.played.scaling.iter().for_each(|scaling| add_scaling(&mut text, scaling));
     add_marks(&mut text, report);
     text.extend(report.debug_warning().map(|warning| format!("\n{}", wrapped(warning, "", ""))));
@@ -122,7 +132,7 @@ pub(crate) fn sentence(choice: &Choice) -> String {
 type Column = (&'static str, fn(&Cell) -> String);
 
 const MAIN: [Column; 8] = [
-    ("broken", |cell| {
+    ("failed", |cell| {
         let (broken, all) = cell.violations();
         format!("{broken} of {all}")
     }),
@@ -145,7 +155,7 @@ const WRONG: [Column; 7] = [
     ("lost", |cell| cell.sum(|run| run.staleness.lost_writes).to_string()),
     ("own", |cell| cell.sum(|run| run.staleness.read_your_writes).to_string()),
     ("back", |cell| cell.sum(|run| run.staleness.monotonic_reads).to_string()),
-    ("proof", |cell| {
+    ("example", |cell| {
         cell.witness().map_or_else(|| "-".into(), |it| format!("{} ops", it.operations))
     }),
 ];
@@ -160,7 +170,7 @@ const OUTAGES: [Column; 4] = [
 const COSTS: [Column; 6] = [
     ("first ok", |cell| ms(cell.span(|run| run.outage_ms))),
     ("healed", |cell| ms(cell.span(|run| run.after_heal_ms))),
-    ("equal", |cell| ms(cell.span(|run| run.converged_ms))),
+    ("in sync", |cell| ms(cell.span(|run| run.converged_ms))),
     ("crashed", |cell| cell.runs.iter().map(|run| run.crashed).max().unwrap_or(0).to_string()),
     ("messages/op", |cell| number(figure(cell, |run| run.messages_per_operation))),
     ("fsyncs/op", |cell| number(figure(cell, |run| run.fsyncs_per_operation))),
@@ -173,7 +183,7 @@ fn figure(cell: &Cell, of: fn(&Measured) -> Option<f64>) -> Option<f64> {
 fn theory(cell: &Cell) -> &'static str {
     match cell.theory.linearizable {
         Some(true) => "holds",
-        Some(false) => "may break",
+        Some(false) => "may fail",
         None => "-",
     }
 }
@@ -233,7 +243,11 @@ fn add(
 }
 
 fn add_scaling(text: &mut String, scaling: &Scaling) {
-    let _ = writeln!(text, "\n{} with more clients, without faults", shown(&scaling.setting));
+    let _ = writeln!(
+        text,
+        "\nScaling of {} with the number of clients, without faults",
+        shown(&scaling.setting)
+    );
     let titles = ["clients", "ops/s", "by USL", "Amdahl", "Gustafson", "mean ms", "by M/M/1"];
     let mut table = Table::new(0, titles);
     for clients in scaling.loads() {
@@ -260,14 +274,16 @@ fn add_scaling(text: &mut String, scaling: &Scaling) {
 /// What the fitted laws say.
 fn law(scaling: &Scaling) -> String {
     let Some(fits) = &scaling.fits else {
-        return format!("fewer than {POINTS_MIN} loads fit any law, so none is claimed");
+        return format!(
+            "no scaling law was fitted, because that needs at least {POINTS_MIN} client counts"
+        );
     };
     let best = match fits.best_clients {
-        Some(clients) => format!("most is served with {clients:.0} clients"),
-        None => "more clients never cost throughput".into(),
+        Some(clients) => format!("throughput peaks at {clients:.0} clients"),
+        None => "adding clients never reduces throughput".into(),
     };
     format!(
-        "σ {:.3} of the work is serial, κ {:.5} is what each pair of clients costs: {best}",
+        "Universal Scalability Law fit: contention σ = {:.3}, coherency cost κ = {:.5}; {best}",
         fits.sigma.max(0.0),
         fits.kappa.max(0.0),
     )
@@ -281,11 +297,12 @@ fn whole(value: Option<f64>) -> String {
 fn add_marks(text: &mut String, report: &Report<'_>) {
     let mut notes = Vec::new();
     for (cell, beside) in report.played.cells.iter().zip(report.beside) {
-        let name = format!("{} under {}", shown(&cell.setting), shown(&cell.faults));
+        let name = format!("{} with faults {}", shown(&cell.setting), shown(&cell.faults));
         if cell.parts_from_theory() {
-            let example = shown(cell.example.as_deref().unwrap_or("no folder was kept"));
+            let example = shown(cell.example.as_deref().unwrap_or("no run directory was kept"));
             let said = format!(
-                "≠ {name}: theory calls this linearizable, and a run was not. One of them is wrong: {example}"
+                "≠ {name}: theory predicts linearizability, but a run violated it, so either the \
+                 theory or the store is wrong: {example}"
             );
             notes.push(said);
         }
@@ -293,7 +310,7 @@ fn add_marks(text: &mut String, report: &Report<'_>) {
             notes.push(format!("≠ {name}: {}", said(figure)));
         }
         if let Some(trouble) = &cell.trouble {
-            let said = format!("{name}: a run proved nothing: {}", shown(trouble));
+            let said = format!("{name}: a run was inconclusive: {}", shown(trouble));
             notes.push(said);
         }
     }
@@ -304,14 +321,31 @@ fn add_marks(text: &mut String, report: &Report<'_>) {
     }
 }
 
-/// `stale reads, bound: 12.0 %, theory says at most 3.0 %`.
+/// How reports describe a figure or a share of operations. `compare.json` keeps the name.
+fn describe(name: &str) -> &str {
+    match name {
+        "runs that broke a promise" => "runs with a violation",
+        "stale reads, bound" => "stale reads (quorum bound)",
+        "reads that missed two writes, bound" => "reads that missed two writes (quorum bound)",
+        "stale reads, by measured delays" => "stale reads (bound from measured delays)",
+        "at a node that is away" => "at an unavailable node",
+        "on the side of a majority" => "on the majority side",
+        "on the side of a minority" => "on the minority side",
+        name => name,
+    }
+}
+
+/// `stale reads (quorum bound): 12.0 %, theory says at most 3.0 %`.
 fn said(figure: &Beside) -> String {
     let relation = match figure.relation {
         Relation::AtMost => "at most",
         Relation::About => "about",
     };
     let (measured, predicted) = values(figure);
-    format!("{}: {measured}, theory says {relation} {predicted}", figure.what)
+    format!(
+        "{}: measured {measured}, but theory predicts {relation} {predicted}",
+        describe(figure.what)
+    )
 }
 
 /// The measured and the predicted figure; times are in milliseconds, all else are shares.
@@ -326,7 +360,8 @@ fn values(figure: &Beside) -> (String, String) {
 fn moved_sentence(moved: Moved) -> String {
     let (join, leave) = moved.at_best();
     format!(
-        "A node that joins the ring of {} takes over {:.1} % of all copies (one share: {:.1} %). When one leaves, {:.1} % move (one share: {:.1} %)",
+        "When a node joins a ring of {}, {:.1} % of all key replicas move to it (ideal: {:.1} %). \
+         When a node leaves, {:.1} % move (ideal: {:.1} %)",
         plural(moved.nodes.into(), "node"),
         moved.joins * 100.0,
         join * 100.0,

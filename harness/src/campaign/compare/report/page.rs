@@ -5,7 +5,7 @@ use std::path::Path;
 use maud::{Markup, html};
 use squall_checker::sorting::LightSort as _;
 
-use super::{MAIN, OUTAGES, Report, law, moved_sentence, percent, sentence, values};
+use super::{MAIN, OUTAGES, Report, describe, law, moved_sentence, percent, sentence, values};
 use super::{heat, pictures};
 use crate::campaign::compare::{Beside, Cell, Relation, after_write, some_of};
 use crate::report::Card;
@@ -21,15 +21,21 @@ const ELSEWHERE: [[&str; 4]; 3] = [
         "Cassandra, ScyllaDB",
         "replication factor of the keyspace",
         "consistency level of each request: ONE, QUORUM, ALL",
-        "no: clocks order the writes; lightweight transactions with SERIAL reads are",
+        "no: writes are ordered by timestamp; only lightweight transactions with SERIAL reads are \
+         linearizable",
     ],
     [
         "Riak",
         "n_val of the bucket",
         "r and w of the bucket or request",
-        "no: concurrent writes leave siblings, or clocks decide",
+        "no: concurrent writes create siblings, or are ordered by timestamp",
     ],
-    ["quorum, Squall's own", "--n", "--r and --w", "if W is a majority, and reads write back"],
+    [
+        "quorum (built into Squall)",
+        "--n",
+        "--r and --w",
+        "yes, if W is a majority and reads write back",
+    ],
 ];
 
 /// Curves that are drawn: those of the settings with the most stale reads.
@@ -39,16 +45,16 @@ const CURVES_MAX: usize = 6;
 pub(crate) fn page(report: &Report<'_>) -> String {
     let all = &report.played.cells;
     let sections = [
-        ("R and W", "quorums", quorums(all)),
-        ("Measured", "measured", measured(report)),
-        ("Latency against staleness", "staleness", staleness(all)),
+        ("Quorum sizes R and W", "quorums", quorums(all)),
+        ("Measurements", "measured", measured(report)),
+        ("Latency versus staleness", "staleness", staleness(all)),
         ("Stale reads over time", "visibility", visibility(all)),
-        ("Availability during the storm", "availability", availability(all)),
-        ("Theory beside measurement", "theory", theory(report)),
-        ("What each setting gives up", "tradeoffs", tradeoffs(all)),
-        ("More clients", "clients", scaling(report)),
+        ("Availability during the fault phase", "availability", availability(all)),
+        ("Predictions versus measurements", "theory", theory(report)),
+        ("Trade-offs of each setting", "tradeoffs", tradeoffs(all)),
+        ("Scaling with clients", "clients", scaling(report)),
         (
-            "More nodes",
+            "Adding and removing nodes",
             "nodes",
             report.moved.map(|it| html! { p { (moved_sentence(it)) "." } }).unwrap_or_default(),
         ),
@@ -61,7 +67,7 @@ pub(crate) fn page(report: &Report<'_>) -> String {
             @if let Some(warning) = report.debug_warning() { p.note { (warning) } }
             nav { @for (title, id, _) in &sections { a href=(format!("#{id}")) { (title) } } }
             @for (title, id, body) in &sections { section id=(id) { h2 { (title) } (body) } }
-            p.note { "The same figures stand in compare.csv and compare.json beside this page." }
+            p.note { "The same data is in compare.csv and compare.json, in the directory of this page." }
         }
     };
     frame("squall compare", Kind::Still, &body)
@@ -69,7 +75,7 @@ pub(crate) fn page(report: &Report<'_>) -> String {
 
 fn head(report: &Report<'_>) -> Markup {
     let choice = report.choice;
-    let word = choice.setting.as_deref().map_or("No setting is safe".into(), shown);
+    let word = choice.setting.as_deref().map_or("No setting can be recommended".into(), shown);
     let token = if choice.setting.is_some() { "good" } else { "bad" };
     html! {
         h1 { span class=(token) { (word) } b { (sentence(choice)) "." } }
@@ -78,9 +84,9 @@ fn head(report: &Report<'_>) -> Markup {
                 @let most = rate_at_most(0, choice.runs);
                 "No violation in " (plural(choice.runs.into(), "run"))
                 @if most < 0.5 {
-                    ": at 95 %, fewer than " (percent(Some(most), 0))
-                    " of all runs like these have one."
-                } @else { ". A rare one needs more: raise `--repetitions`." }
+                    ": with 95 % confidence, fewer than " (percent(Some(most), 0))
+                    " of such runs have a violation."
+                } @else { ". Detecting a rare violation takes more runs: increase `--repetitions`." }
             }
         }
     }
@@ -99,7 +105,8 @@ fn outages(report: &Report<'_>) -> Markup {
     };
     html! {
         (table(["setting", "faults", a, b, c, d], report.played.cells.iter().map(row)))
-        p.note { "outage: the longest time without an answer, in ms. available: share of the time without one." }
+        p.note { "outage: the longest time without a response, in ms. available: the share of the time \
+             without an outage." }
     }
 }
 
@@ -118,8 +125,11 @@ fn measured(report: &Report<'_>) -> Markup {
     html! {
         (table(titles, report.played.cells.iter().map(row)))
         p.note {
-            "broken: runs that were not linearizable. theory: whether it must hold. ✓ marks what is recommended. stale: reads that surely missed a newer write. "
-            "Times are in ms: half of the operations took no longer, and 99 of 100; medians of all runs. served: operations that succeeded, of those due."
+            "✓ marks the recommended setting. failed: runs that were not linearizable. theory: \
+             whether linearizability is expected to hold. stale: the share of reads that \
+             definitely missed a newer write. "
+            "read, write, p99: p50 and p99 latency in ms, as the median over all runs. served: \
+             the share of scheduled operations that succeeded."
         }
         (outages(report))
         @for cell in &report.played.cells {
@@ -148,7 +158,8 @@ fn quorums(all: &[Cell]) -> Markup {
     html! {
         @for (name, map) in &maps { h3 { (name) } div.panel { (map.markup()) } }
         @if !maps.is_empty() {
-            p.note { "The thick line separates what theory calls linearizable from the rest. Latencies are those of reads and writes." }
+            p.note { "The thick line separates the settings that are linearizable in theory from the \
+                 others. Each cell shows the p99 latency of reads / writes." }
             (elsewhere())
         }
     }
@@ -159,11 +170,13 @@ fn elsewhere() -> Markup {
     let rows = ELSEWHERE.iter().map(|row| (cells(row.map(str::to_owned)), false));
     html! {
         details open {
-            summary { "For which store does this hold?" }
-            (table(["store", "N", "R and W", "linearizable if R + W > N?"], rows))
+            summary { "Do these results apply to other stores?" }
+            (table(["store", "N", "Quorum sizes R and W", "linearizable if R + W > N?"], rows))
             p.note {
-                "These figures are those of Squall's own store, which asks a majority for the version of each write. "
-                "A store that orders writes by clocks can lose one as soon as clocks differ: compare with `--versions wall-clock`."
+                "These results are for Squall's built-in quorum store, which queries a majority \
+                 of replicas to choose the version of each write. "
+                "A store that orders writes by timestamp can lose a write under any clock skew; \
+                 compare with `--versions wall-clock`."
             }
         }
     }
@@ -187,9 +200,11 @@ fn staleness(all: &[Cell]) -> Markup {
                 }
             }
             ul.legend {
-                li { "● no run broke its promise" }
-                li { "○ a run did: no stale read is no proof" }
-                li { "dashed: nothing is both faster and less stale" }
+                li { "● no run had a violation" }
+                li { "○ at least one run had a violation, which is possible even without stale \
+                     reads" }
+                li { "dashed line: the Pareto front (no other setting is both faster and less \
+                     stale)" }
             }
         }
     }
@@ -212,7 +227,10 @@ fn visibility(all: &[Cell]) -> Markup {
                 }
             }
             p.note {
-                "Share of reads that missed the newest write, by the time since it was acknowledged. Line and band: measured, at 95 %. Dashed: the most that measured delays allow."
+                "Share of reads that missed the latest write, by the time since that write was \
+                 acknowledged. The solid line is the measurement, and the band is its 95 % \
+                 confidence interval. The dashed line is the upper bound predicted from the \
+                 measured delays."
                 @if rest > 0 { " " (rest) " more settings had stale reads." }
             }
         }
@@ -223,7 +241,9 @@ fn availability(all: &[Cell]) -> Markup {
     html! {
         @if let Some(drawing) = pictures::availability(all) {
             div.panel { (drawing.markup()) }
-            p.note { "The first run of each setting. Above the line: reads; below: writes. Full height: all that were due. Shaded: a fault is in force." }
+            p.note { "Successful operations in the first run of each setting, with reads above the \
+                 line and writes below it. A full bar means that all scheduled operations \
+                 succeeded. Shading marks the times when a fault was active." }
             (sides(all))
         }
     }
@@ -245,7 +265,7 @@ fn sides(all: &[Cell]) -> Markup {
     html! {
         div.panel {
             table {
-                thead { tr { th { "setting" } th { "faults" } @for kind in &kinds { th { (kind) } } } }
+                thead { tr { th { "setting" } th { "faults" } @for kind in &kinds { th { (describe(kind)) } } } }
                 tbody {
                     @for cell in all {
                         tr {
@@ -266,13 +286,14 @@ fn theory(report: &Report<'_>) -> Markup {
     let marked: Vec<_> = rows.iter().filter(|(_, figure)| figure.parts).copied().collect();
     html! {
         @if marked.is_empty() {
-            p { "All " (rows.len()) " measured figures are as theory says, or chance explains the difference." }
+            p { "All " (rows.len()) " measurements match their predictions, allowing for random variation." }
         } @else {
             (figures(&marked))
-            p.note { "≠ marks what chance does not explain: the store, the theory or a fault is not as assumed." }
+            p.note { "≠ marks a difference that is too large to be random: the store or a fault does \
+                 not behave as the theory assumes, or the theory is wrong." }
         }
         @if !rows.is_empty() {
-            details { summary { "All " (rows.len()) " figures with their predictions" } (figures(&rows)) }
+            details { summary { "All " (rows.len()) " measurements with their predictions" } (figures(&rows)) }
         }
     }
 }
@@ -286,12 +307,16 @@ fn figures(rows: &[(&Cell, &Beside)]) -> Markup {
             Relation::About => "about ",
         };
         let mark = if figure.parts { "≠" } else { "" };
-        let texts =
-            [figure.what.to_owned(), measured, format!("{relation}{predicted}"), mark.into()];
+        let texts = [
+            describe(figure.what).to_owned(),
+            measured,
+            format!("{relation}{predicted}"),
+            mark.into(),
+        ];
         let [what, measured, predicted, mark] = cells(texts);
         ([setting, faults, what, measured, predicted, mark], figure.parts)
     };
-    table(["setting", "faults", "figure", "measured", "theory", ""], rows.iter().map(row))
+    table(["setting", "faults", "metric", "measured", "predicted", ""], rows.iter().map(row))
 }
 
 fn tradeoffs(all: &[Cell]) -> Markup {
@@ -315,15 +340,18 @@ fn tradeoffs(all: &[Cell]) -> Markup {
     };
     let titles = [
         "setting",
-        "under a partition",
+        "gives up during a partition",
         "otherwise",
-        "nodes away: reads / writes",
-        "disks lost",
-        "served if replicas are up 99 %",
+        "node failures tolerated: reads / writes",
+        "disk losses tolerated",
+        "availability at 99 % replica uptime",
     ];
     html! {
         (table(titles, settings.iter().map(row)))
-        p.note { "PACELC: under a partition a store gives up availability or consistency, otherwise latency or consistency. The other columns: what may be away or lost while operations are served and no acknowledged write is missing." }
+        p.note { "PACELC: during a partition, a store gives up availability or consistency; otherwise \
+             it gives up latency or consistency. The other columns show how many nodes can be \
+             down while operations still succeed, and how many disks can be lost without losing \
+             an acknowledged write." }
     }
 }
 

@@ -69,7 +69,7 @@ pub(super) fn pareto(cells: &[&Cell]) -> Option<Drawing> {
             (text(at.0 + 3.0, at.1, "start", "small", &name))
         }
     };
-    let name = "Slowest of a hundred reads against the share of stale reads".into();
+    let name = "p99 read latency versus the share of stale reads".into();
     let height = TOP + SIZE.1 + NAMES_PX + 12.0;
     Some(Drawing { width: LEFT + SIZE.0 + 100.0, height, name, marks })
 }
@@ -204,6 +204,6 @@ pub(super) fn availability(cells: &[Cell]) -> Option<Drawing> {
         }
     };
     let height = TOP + rows.len() as f64 * ROW + 10.0;
-    let name = "Share of operations served during the storm".into();
+    let name = "Share of operations that succeeded during the fault phase".into();
     (!rows.is_empty()).then_some(Drawing { width: NAMES + WIDTH + 10.0, height, name, marks })
 }
