@@ -61,12 +61,12 @@ fn explained(memory: *mut u8, size: usize) -> *mut u8 {
 #[cold]
 fn end(size: usize) -> ! {
     let size = size.div_ceil(1 << 20);
-    end_with(format_args!("the system refused {size} MiB of memory"))
+    end_with(format_args!("failed to allocate {size} MiB of memory"))
 }
 
 /// Says that the limit of a control group is reached and ends the program.
 fn end_at_limit(limit: u64) -> ! {
-    end_with(format_args!("the {} MiB of memory that the system allows are in use", limit >> 20))
+    end_with(format_args!("the memory limit of {} MiB was reached", limit >> 20))
 }
 
 /// Ends the program without taking any memory.
@@ -77,9 +77,9 @@ fn end_with(why: std::fmt::Arguments<'_>) -> ! {
     // There is room for it, and half a sentence is better than none.
     let _ = write!(
         left,
-        "error: {why}, so the history is not judged\n\
-         hint: judging takes up to four times the size of the file; raise the limit (`ulimit -v`, \
-         `docker run --memory`), or judge the begin of the file: `head -n 1000000 FILE | squall check -`\n"
+        "error: {why}, so the history was not checked\nhint: checking needs up to four times the \
+         size of the file in memory; raise the limit (`ulimit -v`, `docker run --memory`), or \
+         check the start of the file: `head -n 1000000 FILE | squall check -`\n"
     );
     let length = length - left.len();
     // SAFETY: the bytes are this function's own, and `_exit` runs nothing of this program, which

@@ -39,7 +39,7 @@ pub(super) struct CheckArgs {
     out: PathBuf,
 
     /// Also print latencies, faults and node statistics
-    #[arg(long)]
+    #[arg(long, visible_alias = "verbose")]
     numbers: bool,
 
     #[command(flatten)]
@@ -217,14 +217,18 @@ pub(super) fn judge_and_print(
     if let Some(path) = &wishes.proof {
         proof::store(path, &input.history(), history, &report.judgement, &judging)?;
     }
-    stdout::print(&report.verdict_text(&witness_at));
-    if done != (Done::Check { numbers: false }) {
-        stdout::print(&report.numbers_text());
-        // Not on stdout, which is the same on every machine.
-        stdout::note(&format!("checked in {:.2} s", deadline.elapsed().as_secs_f64()));
+    if let Some(folder) = input.folder().filter(|_| stdout::is_brief()) {
+        stdout::print(&report.brief_text(&witness_at, folder, &link));
+    } else {
+        stdout::print(&report.verdict_text(&witness_at));
+        if done != (Done::Check { numbers: false }) {
+            stdout::print(&report.numbers_text());
+            // Not on stdout, which is the same on every machine.
+            stdout::note(&format!("checked in {:.2} s", deadline.elapsed().as_secs_f64()));
+        }
+        stdout::print(&hints::text(&report, done, typed, input.folder()));
+        stdout::print(&link);
     }
-    stdout::print(&hints::text(&report, done, typed, input.folder()));
-    stdout::print(&link);
     if let (Done::Run, Some(folder)) = (done, input.folder()) {
         store_binary(folder, history);
     }

@@ -23,16 +23,23 @@ pub(super) fn check(plan: &Plan, live: bool) -> Result<()> {
     let settings = plan.system.settings();
     match (settings.is_elsewhere(), live) {
         (true, false) => Err(usage(
-            format!("{} runs already, and belongs to somebody", plan.system.name()),
-            "add `--live`: clients then write keys that begin with `squall-`, and the file's own faults are injected",
+            format!(
+                "{} is an already running cluster, which Squall does not modify by default",
+                plan.system.name()
+            ),
+            "add `--live` to let clients write keys that start with `squall-`, and to inject the \
+             faults that the cluster file defines",
         )),
         (false, true) => Err(usage(
-            format!("--live: {} is started by Squall", plan.system.name()),
-            "a cluster file names a cluster that runs already by `nodes`",
+            format!(
+                "--live needs an already running cluster, but Squall starts {} itself",
+                plan.system.name()
+            ),
+            "list the addresses of a running cluster in the `nodes` field of a cluster file",
         )),
-        (true, true) if plan.schedule.iter().any(|injection| injection.when.is_some()) => Err(
-            usage("a fault of a cluster that runs already waits for a time, not for an event", ""),
-        ),
+        (true, true) if plan.schedule.iter().any(|injection| injection.when.is_some()) => {
+            Err(usage("with `--live`, a fault can start at a given time, but not on an event", ""))
+        }
         (true, true) => check_rate(plan),
         (false, false) => Ok(()),
     }
@@ -42,7 +49,10 @@ fn check_rate(plan: &Plan) -> Result<()> {
     let rate = plan.workload.options().rate;
     match plan.system.settings().rate_max() {
         Some(most) if rate == 0 || rate > most => Err(usage(
-            format!("the plan asks the cluster {rate} times a second, and its file allows {most}"),
+            format!(
+                "the plan sends {rate} requests per second, but the cluster file allows at most \
+                 {most}"
+            ),
             "change `rate` in the cluster file, or in the plan",
         )),
         _ => Ok(()),
@@ -53,19 +63,19 @@ fn check_rate(plan: &Plan) -> Result<()> {
 pub(super) fn record(plan: &Plan, out: &Path) -> Result<RunFolder> {
     let settings = cluster_file(&plan.system)?;
     let nodes = &settings.cluster.nodes;
-    let refuse = |error: anyhow::Error| usage(format!("{error:#}"), "wait for its end");
+    let refuse = |error: anyhow::Error| usage(format!("{error:#}"), "wait for that run to finish");
     let _claim = Claim::of(nodes, Holder::Run).map_err(refuse)?;
     drop(Claim::of(nodes, Holder::Worker).map_err(refuse)?);
     let signals = Signals::take()?;
     for then in clusters_with(nodes)? {
         let ledger = Ledger::of(&then)?;
         let Some(left) = ledger.left() else { continue };
-        stdout::note(&format!("{}; ending it now", said_of(&left)));
+        stdout::note(&format!("{}; healing it now", said_of(&left)));
         ledger.adopt(&plan.system)?;
         end(&signals, &then)?;
     }
     let folder = RunFolder::create(out, plan.system.name(), plan.seed).map_err(results_error)?;
-    let root = std::fs::canonicalize(folder.root()).context("find the run folder")?;
+    let root = std::fs::canonicalize(folder.root()).context("find the run directory")?;
     std::fs::write(folder.plan(), plan.to_json()).context("write the plan")?;
     let (mut child, mut lifeline) = start(&["__live".as_ref(), root.as_ref()])?;
     let ended = signals.wait_for(&mut child, |_| {
@@ -75,17 +85,17 @@ pub(super) fn record(plan: &Plan, out: &Path) -> Result<RunFolder> {
     drop(lifeline);
     // Who was killed, or could not end a fault, has left it open.
     if let Some(left) = Ledger::of(nodes)?.left() {
-        stdout::note(&format!("{}; ending it now", said_of(&left)));
+        stdout::note(&format!("{}; healing it now", said_of(&left)));
         if let Err(error) = end(&signals, nodes) {
-            stdout::note(&format!("{error:#}; the next run tries again"));
+            stdout::note(&format!("{error:#}; the next run will try again"));
         }
     }
     if !folder.history().exists() {
         anyhow::bail!("the run ended before anything was recorded; see {}", folder.log().display());
     }
     let reason = if ended.interrupted { EndReason::Interrupted } else { EndReason::HarnessError };
-    let why = format!("the process that recorded ended with {}", ended.status);
-    seal(&folder.history(), reason, &why).context("end the history")?;
+    let why = format!("the recording process exited with {}", ended.status);
+    seal(&folder.history(), reason, &why).context("finalize the history")?;
     Ok(folder)
 }
 
@@ -97,7 +107,7 @@ fn said_of(left: &OpenFaults) -> String {
         Err(_) => fault.0.clone(),
     });
     let faults: Vec<String> = faults.collect();
-    format!("the run {name} has left open: {}", faults.join(", "))
+    format!("the run {name} left faults active: {}", faults.join(", "))
 }
 
 /// Ends what is open.
@@ -109,8 +119,9 @@ fn end(signals: &Signals, nodes: &[String]) -> Result<()> {
     let ended = signals.wait_for(&mut child, |_| {})?;
     if !ended.status.success() {
         return Err(usage(
-            "a fault of an earlier run is still open",
-            "mend its `end` in the cluster file; it must succeed also if the fault is over",
+            "a fault from an earlier run is still active",
+            "fix the fault's `end` command in the cluster file; it must also succeed if the fault \
+             is already healed",
         ));
     }
     Ok(())
@@ -121,7 +132,7 @@ fn start(words: &[&std::ffi::OsStr]) -> Result<(Child, std::process::ChildStdin)
     use std::os::unix::process::CommandExt;
     let mut command = Command::new("/proc/self/exe");
     command.args(words).stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0);
-    let mut child = spawn_unblocked(&mut command).context("start the process of the run")?;
+    let mut child = spawn_unblocked(&mut command).context("start the run's process")?;
     let lifeline = child.stdin.take().context("its input was asked to be a pipe")?;
     Ok((child, lifeline))
 }

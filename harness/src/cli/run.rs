@@ -48,9 +48,9 @@ pub(super) struct RunArgs {
     #[command(flatten)]
     plan_args: PlanArgs,
 
-    /// Runs this plan file (JSON or TOML, at most 100000 injections) instead of drawing a plan; `-`
-    /// reads standard input. With a cluster file as SYSTEM, the plan runs with what that file says
-    /// now
+    /// Run this plan file (JSON or TOML, at most 100000 injections) instead of generating a plan;
+    /// `-` reads standard input. If SYSTEM is a cluster file, its current contents replace the
+    /// copy stored in the plan
     #[arg(long, value_name = "FILE", conflicts_with_all = PLAN_ARGUMENTS[1..].iter().copied())]
     plan: Option<PathBuf>,
 
@@ -60,7 +60,7 @@ pub(super) struct RunArgs {
     #[command(flatten)]
     upgrade: UpgradeArgs,
 
-    /// Folder for run folders
+    /// Directory in which to store the results
     #[arg(long, value_name = "DIR", default_value = "results")]
     out: PathBuf,
 
@@ -68,22 +68,26 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "NUM", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     runs: u32,
 
-    /// Goes on after a violation, and prints how often one came, with the range of that rate
+    /// Continue after a violation, and print the failure rate with its confidence interval
     #[arg(long, requires = "runs")]
     keep_going: bool,
 
-    /// Tests a cluster that runs already, which the cluster file names by `nodes`
+    /// Test an already running cluster, whose addresses are in the `nodes` field of the cluster file
     #[arg(long, conflicts_with_all = ["stop_on_violation", "program"])]
     live: bool,
 
-    /// Judges during the run, and freezes all nodes at the first violation
+    /// Check the history during the run, and freeze all nodes at the first violation
     #[arg(long)]
     stop_on_violation: bool,
 
-    /// Time that frozen nodes stay up for inspection, if a terminal is attached; ctrl-C ends it
-    /// early
+    /// How long to keep the frozen nodes for inspection when a terminal is attached; Ctrl-C ends
+    /// the wait early
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_time_ms, requires = "stop_on_violation")]
     hold: u64,
+
+    /// Print the full report, with latencies, the effect of each fault, and node statistics
+    #[arg(short, long)]
+    verbose: bool,
 
     /// Dies with the process that started it
     #[arg(long, hide = true)]
@@ -93,8 +97,8 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "KINDS", hide = true, requires = "plan")]
     asked: Option<String>,
 
-    /// Records the run in an emulated machine, so that `squall replay RUN --exact` makes the same
-    /// bytes again. Clients send 100 operations a second unless `--rate` says otherwise
+    /// Record the run in an emulated machine, so that `squall replay RUN --exact` reproduces it
+    /// byte for byte. Clients send 100 operations per second unless `--rate` is given
     #[arg(long, conflicts_with_all = ["runs", "stop_on_violation", "upgrade_from", "pcap", "live"])]
     exact: bool,
 
@@ -133,9 +137,9 @@ impl RunArgs {
         }
     }
 
-    /// Names them at the end of the run, if the user did not choose the faults.
+    /// Names the omitted faults at the end of a verbose run, if the user did not choose the faults.
     fn name_left_out(&self, plan: &Plan) {
-        if self.plan.is_none() && self.plan_args.has_default_faults() {
+        if self.verbose && self.plan.is_none() && self.plan_args.has_default_faults() {
             self.plan_args.name_left_out(plan);
         }
     }
@@ -161,6 +165,9 @@ impl RunArgs {
 pub(super) fn run(args: &RunArgs) -> Result<u8> {
     if args.supervised {
         enter::die_with_parent()?;
+    }
+    if !args.verbose {
+        stdout::be_brief();
     }
     let mut first = args.first_plan()?;
     live::check(&first, args.live)?;
@@ -223,8 +230,8 @@ pub(super) fn judge(folder: RunFolder) -> Result<u8> {
 pub(super) fn examined(args: &RunArgs, plan: &Plan) -> Result<Option<RunFolder>> {
     if plan.system.settings().is_elsewhere() {
         return Err(usage(
-            "clients are examined on a cluster that Squall starts, and this one runs already",
-            "write a cluster file with `run` for the same store, and examine that",
+            "the client self-test needs a cluster that Squall starts, but this one is already running",
+            "write a cluster file with `run` for the same store, and pass it to `squall doctor`",
         ));
     }
     let mut plan = plan.clone();
@@ -251,8 +258,8 @@ fn refuse_crowd(nodes: u32) -> Result<()> {
     }
     let plural = if processors == 1 { "" } else { "s" };
     Err(usage(
-        format!("{nodes} nodes are too many for {processors} processor{plural}"),
-        format!("use at most {most} nodes here, or a machine with more processors"),
+        format!("{nodes} nodes are too many for {processors} CPU{plural}"),
+        format!("use at most {most} nodes, or a machine with more CPUs"),
     ))
 }
 
@@ -270,7 +277,7 @@ fn record(
     if root.to_str().is_none() {
         return Err(usage(
             format!("the path `{}` is not UTF-8", root.display()),
-            "choose another folder with `--out DIR`",
+            "choose another directory with `--out DIR`",
         ));
     }
     std::fs::write(folder.plan(), plan.to_json())
@@ -304,7 +311,7 @@ fn record(
     let usual = (program.is_none() && !args.only_record).then(|| examine_program(plan));
     let left = guardian.wait()?;
     folder.release_space();
-    image::users::give_back(&root).context("make the files of the nodes your own")?;
+    image::users::give_back(&root).context("take ownership of the nodes' files")?;
     if let Some(Err(error)) = keeper.map(Keeper::end) {
         stdout::note(&format!("{error:#}"));
     }
@@ -314,7 +321,7 @@ fn record(
         keep_program(&folder, &with_what_served(program, &folder, plan))?;
     }
     let why = if left.last_words.is_empty() {
-        format!("the process in the sandbox ended with {}", left.ended.status)
+        format!("the sandbox process exited with {}", left.ended.status)
     } else {
         left.last_words
     };
@@ -327,7 +334,7 @@ fn record(
     // An inside that could not write its own end left a prefix, which is judged for what it is.
     let reason =
         if left.ended.interrupted { EndReason::Interrupted } else { EndReason::HarnessError };
-    seal(&folder.history(), reason, &why).context("end the history")?;
+    seal(&folder.history(), reason, &why).context("finalize the history")?;
     Ok(folder)
 }
 
@@ -360,7 +367,7 @@ fn say_not_here(left_out: &BTreeMap<String, String>) {
     }
     for (why, kinds) in by_reason {
         let plural = if kinds.len() > 1 { "s" } else { "" };
-        stdout::note(&format!("left out fault{plural} {}: {why}", kinds.join(", ")));
+        stdout::note(&format!("skipping fault{plural} {}: {why}", kinds.join(", ")));
     }
 }
 
@@ -434,7 +441,7 @@ fn repeat(args: &RunArgs, first_seed: u64) -> Result<u8> {
             Some(code) => {
                 let left = args.runs - number - 1;
                 if left > 0 {
-                    stdout::note(&format!("not run after that: {left} of {} runs", args.runs));
+                    stdout::note(&format!("skipped the remaining {left} of {} runs", args.runs));
                 }
                 return Ok(code);
             }
@@ -456,7 +463,8 @@ fn order(plan: &Plan, args: &RunArgs) -> Order {
     let asked = args.plan.is_none().then(|| format!("--asked={}", args.plan_args.faults()));
     let program = args.program.program.as_deref().map(program::word);
     let live = args.live.then(|| "--live".to_owned());
-    let words = hold.into_iter().flatten().chain(live).chain(asked);
+    let verbose = args.verbose.then(|| "--verbose".to_owned());
+    let words = hold.into_iter().flatten().chain(live).chain(verbose).chain(asked);
     let words = words.chain(program).chain(args.upgrade.words());
     Order {
         words: words.map(Into::into).collect(),

@@ -16,7 +16,7 @@ pub(super) fn sentence(account: &Account) -> String {
     facts.extend(account.leader_changes.map(|changes| plural(changes, "leader change")));
     if account.answered_operations > 0 {
         let share = percent(account.overlapping_operations, account.answered_operations);
-        facts.push(format!("{share} of operations overlapped another"));
+        facts.push(format!("{share} of operations were concurrent"));
     }
     facts.join("; ")
 }
@@ -36,7 +36,7 @@ fn writes(workloads: &[WorkloadAccount]) -> String {
         _ if n_changed == 0 => writes,
         _ if are_all(ObjectKind::Unreadable) => changed,
         0 if workloads.iter().any(|workload| workload.objects == ObjectKind::Unreadable) => {
-            format!("{changed}, all but the locks read at the end")
+            format!("{changed}, all except the locks read at the end")
         }
         0 if n_changed == 1 => format!("{changed}, read at the end"),
         0 => format!("{changed}, all {noun}s read at the end"),

@@ -18,7 +18,8 @@ const BEGINS: [&str; 4] = ["sync of ", "write of ", "rename to ", "removal of "]
 const POINT_CHARS_MAX: usize = 90;
 
 /// The columns of the table.
-pub(super) const TITLES: [&str; 4] = ["crashed before", "tries", "sectors lost", "names lost"];
+pub(super) const TITLES: [&str; 4] =
+    ["crashed before", "tries", "sectors lost", "directory entries lost"];
 
 /// One line of the table; the points that lost most come first.
 pub(super) fn rows(faults: &[FaultRow]) -> Vec<[String; 4]> {

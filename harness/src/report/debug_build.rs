@@ -8,7 +8,7 @@ pub(crate) const FIELD: &str = "debug_build";
 
 /// Shown next to latencies and throughput.
 pub(crate) const WARNING: &str =
-    "Measured by a debug build: latencies and throughput are worse than with `--release`.";
+    "Measured with a debug build: latency and throughput are worse than with `--release`.";
 
 /// Whether a debug build recorded the history with this header.
 pub(crate) fn recorded(header: Option<&Header>) -> bool {

@@ -33,6 +33,32 @@ pub enum Done {
 /// `typed` is what the reader typed to name the input. A run folder is named by its path instead:
 /// what was typed may be short for one in a results folder that another option named.
 pub fn text(report: &Report, done: Done, typed: &Path, folder: Option<&RunFolder>) -> String {
+    set_off(&list(report, done, typed, folder).iter().map(|hint| styled(hint)).collect::<Vec<_>>())
+}
+
+/// The hints of the brief output: at most two, and the way to the numbers only if there is no
+/// better advice.
+pub(super) fn brief(report: &Report, folder: &RunFolder) -> String {
+    let mut hints = list(report, Done::Run, &folder.typed(), Some(folder));
+    hints.pop();
+    if hints.is_empty() {
+        hints.push(numbers_hint(&report.objects.check_command(&pasted(&folder.typed()))));
+    }
+    hints.iter().take(2).map(|hint| styled(hint) + "\n").collect()
+}
+
+fn numbers_hint(check: &str) -> String {
+    format!("show latencies and the effect of each fault: `{check} --numbers`")
+}
+
+fn styled(hint: &str) -> String {
+    let style = AnsiColor::Cyan.on_default();
+    let lines = wrapped(&shown(hint), "hint: ", "  ");
+    lines.trim_end().replacen("hint:", &format!("{style}hint:{style:#}"), 1)
+}
+
+/// All hints, the most specific first. After a run, the last one says how to check it again.
+fn list(report: &Report, done: Done, typed: &Path, folder: Option<&RunFolder>) -> Vec<String> {
     let mut hints = Vec::new();
     let named = pasted(&folder.map_or_else(|| typed.to_path_buf(), RunFolder::typed));
     let verdict = report.judgement.verdict;
@@ -40,45 +66,45 @@ pub fn text(report: &Report, done: Done, typed: &Path, folder: Option<&RunFolder
     // A replay is judged by the built-in model.
     let can_replay = verdict == Verdict::Invalid && report.objects.model_program.is_none();
     if folder.is_some_and(|folder| folder.exact().is_dir()) {
-        hints.push(format!("play the same bytes again: `squall replay {named} --exact`"));
+        hints.push(format!(
+            "replay the recording deterministically: `squall replay {named} --exact`"
+        ));
     } else if can_replay && folder.is_some_and(|folder| folder.plan().exists()) {
-        hints.push(format!("see how often it comes again: `squall replay {named} --runs 10`"));
+        hints.push(format!(
+            "see how often the violation reproduces: `squall replay {named} --runs 10`"
+        ));
     }
     let is_file = folder.is_none() && typed != Path::new(STANDARD_INPUT);
     if verdict == Verdict::Invalid && is_file && matches!(done, Done::Check { .. }) {
         if can_replay && report.header.is_some() {
-            hints.push(format!("try it again: `squall replay {named} --runs 10`"));
+            hints
+                .push(format!("try to reproduce the violation: `squall replay {named} --runs 10`"));
         }
-        hints.push(format!("see it on a page: `{check} --report report.html`"));
+        hints.push(format!("write an HTML report: `{check} --report report.html`"));
     }
     if has_failed_write(report) && is_described(report) {
         hints.push(
-            "a write that the client called failed was read: the store is wrong, or its client; `squall doctor FILE` tells which".into(),
+            "a read returned a value whose write was reported as failed; `squall doctor FILE` \
+             shows whether the store or its client is at fault"
+                .into(),
         );
     }
     // A vacuous verdict names its own remedy.
     if verdict == Verdict::HarnessError && is_described(report) {
         // The cluster file is the likelier cause than the machine.
-        hints.push(format!("see what the nodes said: `tail {named}/nodes/*/log.txt`"));
+        hints.push(format!("read the node logs: `tail {named}/nodes/*/log.txt`"));
     } else if verdict == Verdict::HarnessError && report.header.is_some() {
         hints.push("check what this machine supports: `squall doctor`".into());
     }
     if let Some(untried) = untried::of(report) {
-        hints.push(format!("not tried: {}; `{}`", untried.what, untried.command));
+        hints.push(format!("this run did not test {}; try `{}`", untried.what, untried.command));
     }
     match done {
-        Done::Run => hints.push(format!("judge this run again: `squall check {named}`")),
-        Done::Check { numbers: false } => {
-            hints.push(format!("see latencies and faults: `{check} --numbers`"))
-        }
+        Done::Run => hints.push(format!("check the saved history again: `squall check {named}`")),
+        Done::Check { numbers: false } => hints.push(numbers_hint(&check)),
         Done::Check { numbers: true } => {}
     }
-    let style = AnsiColor::Cyan.on_default();
-    let told = |hint: &String| {
-        let lines = wrapped(&shown(hint), "hint: ", "  ");
-        lines.trim_end().replacen("hint:", &format!("{style}hint:{style:#}"), 1)
-    };
-    set_off(&hints.iter().map(told).collect::<Vec<_>>())
+    hints
 }
 
 /// Whether the proof holds a write that certainly did not happen, as its client said.

@@ -44,8 +44,8 @@ fn listed(header: &Header) -> Vec<KnownBug> {
 /// What a person reads of them.
 pub(super) fn lines(report: &Report) -> Vec<String> {
     let bugs = bugs(report);
-    let head =
-        (!bugs.is_empty()).then(|| "  known bugs of this release that can explain it:".to_owned());
+    let head = (!bugs.is_empty())
+        .then(|| "  known bugs in this release that could explain the violation:".to_owned());
     let line = |found: &Explanation| {
         format!("    {}: {} (fixed in {})", found.reference, found.about, found.fixed_in)
     };

@@ -68,16 +68,18 @@ pub(super) fn of_disks(losses: &[PowerLoss], most: usize) -> Vec<String> {
         };
         match file.lost_name {
             true => format!(
-                "power failure: {node} lost the file `{path}` ({bytes}), named {age} before and not synced"
+                "power failure: {node} lost the file `{path}` ({bytes}), whose directory entry \
+                 was created {age} earlier and never synced"
             ),
             false => format!(
-                "power failure: {node} lost {bytes} of `{path}`, written {age} before and not synced"
+                "power failure: {node} lost {bytes} of `{path}`, written {age} earlier and never \
+                 synced"
             ),
         }
     };
     let more = all.len().checked_sub(most).filter(|more| *more > 0);
     let more =
-        more.map(|more| format!("… and {}, in verdict.json", plural(more as u64, "more file")));
+        more.map(|more| format!("… and {}; see verdict.json", plural(more as u64, "more file")));
     all.iter().take(most).map(sentence).chain(more).collect()
 }
 
@@ -95,7 +97,8 @@ pub(super) fn of_scratch(losses: &[PowerLoss]) -> Vec<String> {
         let named: Vec<String> = files.iter().take(SCRATCH_NAMED_MAX).map(name).collect();
         let more = if files.len() > named.len() { " and more" } else { "" };
         format!(
-            "a power failure emptied /tmp and /dev/shm of {}, which held {}{more}; durable data belongs in the node's folder",
+            "a power failure cleared /tmp and /dev/shm on {}, which contained {}{more}; keep \
+             durable data in the node's working directory",
             shown(node),
             named.join(", ")
         )

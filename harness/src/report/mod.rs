@@ -7,6 +7,7 @@
 
 mod account;
 mod axis;
+mod brief;
 mod crash_points;
 pub(crate) mod debug_build;
 mod evidence;
@@ -216,6 +217,14 @@ impl Report {
     /// The verdict and what proves it, styled for [`stdout::print`]; ends with a line end.
     pub fn verdict_text(&self, witness: &WitnessAt) -> String {
         text::verdict(self, witness, &Limits::COMPACT)
+    }
+
+    /// What `squall run` prints by default: the verdict, the most useful hints, and `link`, the
+    /// line that names the report page.
+    pub(crate) fn brief_text(&self, witness: &WitnessAt, folder: &RunFolder, link: &str) -> String {
+        let end = hints::brief(self, folder) + link.trim_start();
+        let paragraphs = text::paragraphs(self, witness, &Limits::COMPACT);
+        brief::fit(paragraphs, brief::LINES_MAX.saturating_sub(end.lines().count())) + &end
     }
 
     /// The operator's numbers as a compact block, set off by an empty line; empty if there is

@@ -57,7 +57,8 @@ fn fault_lines(faults: &[FaultRow], limits: &Limits) -> Vec<String> {
         faults.iter().filter(|fault| fault.skipped.is_none() && fault.felt.is_some()).collect();
     let mut lines = Vec::new();
     if !felt.is_empty() {
-        let headings = ["fault", "on", "at, s", "for, s", "served", "first ok, ms", "after heal"];
+        let headings =
+            ["fault", "on", "start, s", "length, s", "served", "first ok, ms", "after heal"];
         let mut table = Table::new(2, headings);
         for fault in felt.iter().take(limits.faults) {
             let names = [format!("{} {}", fault.id, name(&fault.kind)), on(fault, limits)];
@@ -66,7 +67,8 @@ fn fault_lines(faults: &[FaultRow], limits: &Limits) -> Vec<String> {
         lines = table.lines();
         lines.extend(more_than(felt.len(), limits));
         lines.push(
-            "  first ok, after heal: ms to the next success of any client / of the slowest".into(),
+            "  first ok, after heal: ms until any client / the slowest client next succeeded"
+                .into(),
         );
     }
     // Sentences, which would make the table too wide to read.
@@ -234,7 +236,7 @@ fn counter_line(numbers: &Numbers) -> Option<String> {
         .map(|(counter, value)| format!("{} {}", name(counter), count(*value)))
         .collect();
     if let Some((node, depth)) = numbers.worst_node("queue_depth_max") {
-        facts.push(format!("deepest queue {} ({})", count(depth), name(node)));
+        facts.push(format!("longest request queue {} ({})", count(depth), name(node)));
     }
     if let Some((node, time_us)) = numbers.worst_node("slowest_fsync_us") {
         facts.push(format!("slowest fsync {} ms ({})", millis(time_us), name(node)));

@@ -107,11 +107,11 @@ impl Objects {
         shares.light_sort_by_key(|(name, number)| (std::cmp::Reverse(*number), *name));
         let (first, rest) = shares.split_first()?;
         if self.n_objects == 0 {
-            return Some(format!("judged by {}", first.0));
+            return Some(format!("checked with {}", first.0));
         }
         let rest =
-            rest.iter().map(|(name, number)| format!(", {} by {name}", count(*number as u64)));
-        let first = format!("{} by {}", plural(first.1 as u64, "object"), first.0);
-        Some(format!("judged as {}: {first}{}", self.model, rest.collect::<String>()))
+            rest.iter().map(|(name, number)| format!(", {} with {name}", count(*number as u64)));
+        let first = format!("{} with {}", plural(first.1 as u64, "object"), first.0);
+        Some(format!("checked as {}: {first}{}", self.model, rest.collect::<String>()))
     }
 }

@@ -108,7 +108,7 @@ impl Outages {
         }
         vec![
             format!("longest outage: {}", list(Availability::describe_longest)),
-            format!("available, share of time: {}", list(Availability::describe_share)),
+            format!("time available: {}", list(Availability::describe_share)),
         ]
     }
 }

@@ -10,7 +10,7 @@ use super::words::{count, plural};
 
 /// Between two plain lines: often enough that a CI log looks alive, seldom enough that a 15 s run
 /// stays under five lines.
-const PLAIN_INTERVAL: Duration = Duration::from_secs(5);
+const PLAIN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A run's progress. The owner calls [`Progress::tick`] as often as it likes; drawing is limited
 /// here.
@@ -148,8 +148,8 @@ mod tests {
 
     #[test]
     fn plain_lines_keep_their_beat() {
-        assert_eq!(next_line_at(Duration::from_millis(5_010)), Duration::from_secs(10));
-        assert_eq!(next_line_at(Duration::from_millis(23_000)), Duration::from_secs(25));
+        assert_eq!(next_line_at(Duration::from_millis(10_010)), Duration::from_secs(20));
+        assert_eq!(next_line_at(Duration::from_millis(23_000)), Duration::from_secs(30));
     }
 
     #[test]

@@ -56,7 +56,7 @@ impl Listing<'_> {
                 p.crumb { b { "squall" } span { "runs in " (self.folder) } }
                 h1 { b { (count(found as u64)) " of " (plural(all as u64, "result")) } }
                 form.tools action="/" {
-                    label for="q" { "Words:" }
+                    label for="q" { "Filter:" }
                     input type="search" id="q" name="q" value=(self.search);
                     button { "Search" }
                     @for (name, address, is_this) in &self.views {
@@ -65,8 +65,8 @@ impl Listing<'_> {
                 }
                 @if let Some(nights) = &self.nights {
                     p.note {
-                        a href=(nights) { "Failures over all nights" }
-                        ": which are new, which go on, and which are gone"
+                        a href=(nights) { "Failures across all fuzzing campaigns" }
+                        ": new, recurring and fixed"
                     }
                 }
                 div.runs { (self.table()) }
@@ -82,7 +82,7 @@ impl Listing<'_> {
                 Some(verdict) => pill(verdict),
                 None if *goes_on => html! { span.pill { "… running" } },
                 None if *job == Some("comparison") => html! { span.pill { "done" } },
-                None => html! { span.pill { "not judged" } },
+                None => html! { span.pill { "not checked" } },
             };
             let faults: Vec<&str> = card.faults.iter().map(String::as_str).collect();
             let cells = [
@@ -93,7 +93,7 @@ impl Listing<'_> {
                 verdict,
                 html! {
                     (shortened(&card.sentence, 120))
-                    @if let Some(alike) = alike { " " a href=(alike) { "all that failed like this" } }
+                    @if let Some(alike) = alike { " " a href=(alike) { "all runs with this failure" } }
                 },
                 html! { (card.system) },
                 html! { (job.unwrap_or(&card.workload)) },
@@ -132,7 +132,8 @@ pub(crate) fn live(name: &str, history: &History) -> String {
             }
             p.lead { (text::faults(&numbers.faults, &refusals(&Timeline::of(history)))) }
             @if let Some(axis) = Axis::of(&sources) { div.panel { (axis.still()) } }
-            p.note { "This page follows the run. The verdict comes after its end." }
+            p.note { "This page refreshes while the run is in progress. The verdict appears when the \
+                 run ends." }
         }
     };
     frame(&format!("running: {name}"), Kind::Served(Some(2)), &main)

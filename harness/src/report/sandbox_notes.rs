@@ -7,8 +7,8 @@ use super::evidence::Evidence;
 use super::hints::has_cluster_file;
 use super::losses;
 
-const UNICAST_ONLY: &str = "nodes reach each other by IPv4 unicast only, without multicast, broadcast \
-    or IPv6; if the store finds its peers in one of those ways, give it `$PEERS` instead";
+const UNICAST_ONLY: &str = "nodes can reach each other only by IPv4 unicast; if the store discovers its peers by \
+     multicast, broadcast or IPv6, pass it `$PEERS` instead";
 
 /// The notes for a history with this verdict.
 pub(super) fn of(history: &History, evidence: &Evidence, verdict: Verdict) -> Vec<String> {

@@ -4,6 +4,7 @@
 //! failed writes are passed over.
 
 use std::io::{IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anstyle::{AnsiColor, Style};
 
@@ -38,6 +39,19 @@ pub fn note(text: &str) {
         false => format!("{text}\n"),
     };
     let _ = anstream::stderr().lock().write_all(lines.as_bytes());
+}
+
+/// Whether this process is a `squall run` without `--verbose`.
+static IS_BRIEF: AtomicBool = AtomicBool::new(false);
+
+/// Limits the output of this process to the verdict and what the reader must act on.
+pub(crate) fn be_brief() {
+    IS_BRIEF.store(true, Ordering::Relaxed);
+}
+
+/// Whether [`be_brief`] was called.
+pub(crate) fn is_brief() -> bool {
+    IS_BRIEF.load(Ordering::Relaxed)
 }
 
 /// Writes an error to stderr with its causes on one line, and the hint of a [`UsageError`] below.

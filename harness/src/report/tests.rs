@@ -55,9 +55,32 @@ fn only_a_run_that_a_debug_build_recorded_warns_about_its_latencies() {
 }
 
 #[test]
-fn a_run_is_told_in_thirty_lines_at_most() {
-    let lines = printed(&Story::good()).lines().count();
-    assert!(lines <= 30, "{lines} lines");
+fn the_default_output_fits_on_one_screen_and_keeps_the_verdict_and_its_cause() {
+    let brief = |story: &Story| {
+        let results = tempfile::tempdir_in("/tmp").unwrap();
+        let folder = RunFolder::create(results.path(), "quorum", 7).unwrap();
+        let link = "\nreport: report.html#why\n";
+        let text = plain(&report(story).brief_text(&WitnessAt::folder(&folder), &folder, link));
+        assert!(text.lines().count() <= 16 && text.ends_with(link), "{text}");
+        assert!(text.contains(" operations: ") && text.contains("\nhint: "), "{text}");
+        assert!(!text.contains("p99") && !text.contains("retransmits"), "{text}");
+        text
+    };
+    let mut story = Story::good();
+    let valid = brief(&story);
+    assert!(valid.contains("\nVALID ") && valid.contains("observed: "), "{valid}");
+    story.stale_read("k3");
+    let invalid = brief(&story);
+    assert!(invalid.contains("\nINVALID ") && invalid.contains("witness.txt"), "{invalid}");
+
+    let mut story = Story::good();
+    let mut log_tail = vec!["a long line of the log ".repeat(20); 30];
+    log_tail.push("the cause".into());
+    let exit =
+        json!({"node": "n4", "expected": false, "status": "exit status 1", "log_tail": log_tail});
+    story.mark(2_700, "harness", "exit", exit);
+    let crash = brief(&story);
+    assert!(crash.contains("the cause") && crash.contains("more in report.txt"), "{crash}");
 }
 
 #[test]

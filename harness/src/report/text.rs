@@ -13,6 +13,7 @@ use squall_checker::judge::{Class, RuleFinding};
 use squall_checker::linearizability::Witness;
 use squall_checker::verdict::Verdict;
 
+use super::brief::{Importance, Paragraph};
 use super::numbers::{FaultRow, Numbers};
 use super::words::{broken, count, of_kind, percent, plural, shortened, shown};
 use super::{Limits, Report, WitnessAt, account, known, losses};
@@ -26,46 +27,72 @@ const LAST_LINE_CHARS: usize = 4_000;
 
 /// What was run, how it went, and the verdict.
 pub(super) fn verdict(report: &Report, witness_at: &WitnessAt, limits: &Limits) -> String {
-    let mut lines =
-        vec![shortened(&subject(report.header.as_ref(), &report.numbers), limits.line_chars)];
-    if let Some(program) = report.header.as_ref().and_then(Program::in_header) {
-        lines.push(format!("  program under test: {}", shown(&program.describe())));
+    paragraphs(report, witness_at, limits).into_iter().map(|paragraph| paragraph.text).collect()
+}
+
+/// The text of [`verdict`], in paragraphs that the brief output can choose from.
+pub(super) fn paragraphs(
+    report: &Report,
+    witness_at: &WitnessAt,
+    limits: &Limits,
+) -> Vec<Paragraph> {
+    let mut paragraphs = Vec::new();
+    let mut add = |importance: Importance, lines: &[String]| {
+        if !lines.is_empty() {
+            paragraphs.push(Paragraph { importance, text: lines.iter().map(wrap).collect() });
+        }
+    };
+    let (header, judgement) = (report.header.as_ref(), &report.judgement);
+    let is_valid = judgement.verdict == Verdict::Valid;
+    add(Importance::Context, &[shortened(&subject(header, &report.numbers), limits.line_chars)]);
+    if let Some(program) = header.and_then(Program::in_header) {
+        add(Importance::Note, &[format!("  program under test: {}", shown(&program.describe()))]);
     }
-    lines.push(format!("  {}", operations(&report.numbers)));
-    if report.header.as_ref().is_some_and(names_a_run) || !report.numbers.faults.is_empty() {
+    add(Importance::Context, &[format!("  {}", operations(&report.numbers))]);
+    if header.is_some_and(names_a_run) || !report.numbers.faults.is_empty() {
         let faults = faults(&report.numbers.faults, &report.objects.evidence.refusals);
-        lines.push(format!("  {}", shortened(&faults, limits.line_chars)));
+        add(Importance::Context, &[format!("  {}", shortened(&faults, limits.line_chars))]);
     }
-    lines.push(headline(report, limits));
-    lines.extend(in_plain_words(report).map(str::to_owned));
-    let findings = &report.judgement.findings;
-    let decisive = &findings[..findings.len().min(1)];
-    lines.extend(decisive.iter().flat_map(|finding| evidence(finding, limits)));
-    if let Some(witness) = &report.judgement.witness {
-        lines.extend(witness_lines(witness, witness_at, limits));
+    add(Importance::Verdict, &[headline(report, limits)]);
+    add(Importance::Background, in_plain_words(report).map(str::to_owned).as_slice());
+    let decisive = judgement.findings.first().map(|it| evidence(it, limits)).unwrap_or_default();
+    for (index, line) in decisive.iter().enumerate() {
+        // The first line states the violation. The last line of a node's log has the cause.
+        let is_key = index == 0 || index + 1 == decisive.len();
+        let importance = if is_key { Importance::KeyEvidence } else { Importance::Evidence };
+        add(importance, std::slice::from_ref(line));
+    }
+    if let Some(witness) = &judgement.witness {
+        add(Importance::KeyEvidence, &witness_lines(witness, witness_at, limits));
     }
     if let (Some(_), WitnessAt::Files { spacetime, .. }) = (&report.spacetime, witness_at) {
-        lines.push(format!(
-            "  picture of the messages around the broken rule: {}",
-            shown(spacetime)
-        ));
+        let line = format!("  diagram of the messages around the violation: {}", shown(spacetime));
+        add(Importance::Note, &[line]);
     }
-    lines.extend(known::lines(report));
-    lines.extend(other_findings(findings, limits));
+    add(Importance::LikelyCause, &known::lines(report));
+    for line in other_findings(&judgement.findings, limits) {
+        add(Importance::OtherFinding, &[line]);
+    }
     // Beside a valid verdict they are only figures.
-    if report.judgement.verdict != Verdict::Valid {
-        let lost = losses::of_disks(&report.objects.evidence.losses, limits.findings);
-        lines.extend(lost.iter().map(|line| format!("  {line}")));
+    if !is_valid {
+        for lost in losses::of_disks(&report.objects.evidence.losses, limits.findings) {
+            add(Importance::LikelyCause, &[format!("  {lost}")]);
+        }
     }
-    let account = report.objects.evidence.account.as_ref();
-    lines.extend(account.map(|it| format!("  observed: {}", account::sentence(it))));
-    lines.extend(report.judgement.notes.iter().map(|note| format!("  note: {}", shown(note))));
-    // A table of operations stays as it is.
-    let is_table = |line: &&String| line.starts_with("    ");
-    lines
-        .iter()
-        .map(|line| if is_table(&line) { format!("{line}\n") } else { broken(line) })
-        .collect()
+    if let Some(account) = &report.objects.evidence.account {
+        let importance = if is_valid { Importance::KeyEvidence } else { Importance::VerboseOnly };
+        add(importance, &[format!("  observed: {}", account::sentence(account))]);
+    }
+    for note in &judgement.notes {
+        add(Importance::Note, &[format!("  note: {}", shown(note))]);
+    }
+    paragraphs
+}
+
+/// Wraps a line to the width of the terminal, unless it is a row of a table of operations.
+fn wrap(line: impl AsRef<str>) -> String {
+    let line = line.as_ref();
+    if line.starts_with("    ") { format!("{line}\n") } else { broken(line) }
 }
 
 /// Lines as text.
@@ -88,7 +115,7 @@ fn subject(header: Option<&Header>, numbers: &Numbers) -> String {
     let Some(header) = header.filter(|header| names_a_run(header)) else {
         let kinds: Vec<String> = numbers.kinds.iter().take(5).map(|kind| shown(kind)).collect();
         return format!(
-            "a history that Squall did not record; operations: {}",
+            "history from another tool, with operations: {}",
             if kinds.is_empty() { "none".into() } else { kinds.join(", ") }
         );
     };
@@ -118,7 +145,7 @@ pub(super) fn faults(rows: &[FaultRow], refusals: &BTreeMap<u64, String>) -> Str
     let is_refused = |row: &FaultRow| refusals.contains_key(&row.id);
     let injected: Vec<&FaultRow> = rows.iter().filter(|row| row.skipped.is_none()).collect();
     let n_skipped = rows.iter().filter(|row| row.skipped.is_some() && !is_refused(row)).count();
-    let others = [(refusals.len(), "refused by the store"), (n_skipped, "skipped")];
+    let others = [(refusals.len(), "rejected by the store"), (n_skipped, "skipped")];
     let others = others.iter().filter(|(count, _)| *count > 0);
     let skipped: String =
         others.flat_map(|(count, what)| ["; ".into(), format!("{count} {what}")]).collect();
@@ -152,10 +179,10 @@ fn headline(report: &Report, limits: &Limits) -> String {
     let judgement = &report.judgement;
     let message = judgement
         .decisive()
-        .map_or_else(|| "nothing to judge".into(), |finding| sentence(finding, limits));
+        .map_or_else(|| "nothing to check".into(), |finding| sentence(finding, limits));
     if judgement.interrupted && judgement.verdict != Verdict::Invalid {
         let style = Style::new().bold();
-        return format!("{style}INTERRUPTED{style:#}  {} until then: {message}", judgement.verdict);
+        return format!("{style}INTERRUPTED{style:#}  {} so far: {message}", judgement.verdict);
     }
     let style = style_of(judgement.verdict);
     let until = if judgement.interrupted { " (the run was interrupted)" } else { "" };
@@ -168,9 +195,8 @@ fn in_plain_words(report: &Report) -> Option<&'static str> {
     let is_linearizable = judgement.verdict == Verdict::Valid
         && !judgement.interrupted
         && judgement.decisive().is_some_and(|finding| finding.rule == "linearizability");
-    (is_linearizable && judgement.examination.model.is_register()).then_some(
-        "  no client saw an old value after a newer one, and no acknowledged write was lost",
-    )
+    (is_linearizable && judgement.examination.model.is_register())
+        .then_some("  every operation appears to take effect atomically, in real-time order")
 }
 
 fn style_of(verdict: Verdict) -> Style {
@@ -207,7 +233,7 @@ fn evidence(finding: &RuleFinding, limits: &Limits) -> Vec<String> {
 
 fn witness_lines(witness: &Witness, at: &WitnessAt, limits: &Limits) -> Vec<String> {
     let size = plural(witness.operations.len() as u64, "operation");
-    let head = if witness.is_smallest() { "smallest witness" } else { "witness" };
+    let head = if witness.is_smallest() { "minimal counterexample" } else { "counterexample" };
     match at {
         WitnessAt::Files { witness, .. } => {
             vec![format!("  {head}: {size}, in {}", shown(witness))]

@@ -15,7 +15,7 @@ use crate::plan::{MIXED, PLAN};
 /// row stands for it.
 const FAULTS: [(&str, &[&str]); 3] = [
     ("partitions", &["partition"]),
-    ("killed nodes", &["kill"]),
+    ("node crashes", &["kill"]),
     ("power failures", &["power", "torn"]),
 ];
 

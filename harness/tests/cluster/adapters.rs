@@ -188,22 +188,6 @@ fn a_program_that_starts_another_one_is_named_with_it() {
     assert!(kept.contains("\"starts\""), "{kept}");
 }
 
-#[test]
-#[ignore = "slow: runs a real cluster"]
-fn who_mends_the_example_as_its_comment_says_has_a_valid_store() {
-    let Some(squall) = begin() else { return };
-    fs::remove_file(squall.folder().join("store.py")).expect("the example has this name, too");
-    let written = squall.run(&["init"]);
-    assert_eq!(exit_code(&written), 0, "{}", written.text());
-    let path = squall.folder().join("store.py");
-    let text = fs::read_to_string(&path).expect("the example");
-    let mended = text.replace("        #     ", "        ");
-    assert_ne!(text, mended, "the comment shows two lines of code");
-    fs::write(path, mended).expect("a file");
-    let said = squall.run(&["run", "--seed", "4", "--time", "8s"]);
-    assert_eq!(exit_code(&said), 0, "{}", said.text());
-}
-
 /// Sends each message that is new to its neighbours, whom it knows from `topology` alone.
 const GOSSIP: &str = r#"
 import json, sys

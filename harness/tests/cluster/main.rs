@@ -38,5 +38,6 @@ mod spares;
 mod topology;
 mod transactions;
 mod triggers;
+mod tutorial;
 mod whole_syncs;
 mod your_database;

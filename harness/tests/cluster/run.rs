@@ -6,7 +6,7 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::common::{exit_code, installed, sandbox_alone_or_skip, sandbox_or_skip};
+use crate::common::{Squall, exit_code, finish, installed, sandbox_alone_or_skip, sandbox_or_skip};
 
 #[test]
 fn a_strict_quorum_under_every_fault_is_valid_and_judged_alike_again() {
@@ -232,4 +232,15 @@ fn ctrl_c_twice_ends_all_runs() {
     let ended = crate::common::finish(child);
     assert_eq!(exit_code(&ended), 130, "{}", ended.text());
     assert!(!ended.text().contains("run 2 of 3"), "{}", ended.text());
+}
+
+#[test]
+fn the_default_output_has_at_most_twenty_lines_and_report_txt_has_the_rest() {
+    let Some(squall) = sandbox_or_skip().map(Squall::brief) else { return };
+    let words = ["run", "--r", "1", "--w", "1", "--nodes", "3", "--seed", "7", "--time", "3s"];
+    let run = finish(squall.spawn_with(&words, &[("COLUMNS", "80")]));
+    assert!(run.stdout.lines().count() + run.stderr.lines().count() <= 20, "{}", run.text());
+    assert!(run.stdout.contains(" operations: ") && !run.stdout.contains("p99"), "{}", run.text());
+    assert!(run.stdout.ends_with("/report.html#why\n"), "{}", run.text());
+    assert!(fs::read_to_string(squall.latest().join("report.txt")).unwrap().contains("p99"));
 }

@@ -33,6 +33,8 @@ pub fn is_long() -> bool {
 /// The program, with a results folder of its own.
 pub struct Squall {
     folder: TempDir,
+    /// Whether `squall run` gets `--verbose`, so that a test can search the whole report.
+    is_verbose: bool,
     _turn: Turn,
 }
 
@@ -61,7 +63,13 @@ impl Squall {
     }
 
     fn with(turn: Turn) -> Squall {
-        Squall { folder: tempfile::tempdir().expect("a temporary folder"), _turn: turn }
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        Squall { folder, is_verbose: false, _turn: turn }
+    }
+
+    /// Runs with the default output, as a user sees it.
+    pub fn brief(self) -> Squall {
+        Squall { is_verbose: false, ..self }
     }
 
     pub fn folder(&self) -> &Path {
@@ -114,6 +122,10 @@ impl Squall {
 
     fn command(&self, program: &Path, args: &[&str]) -> Command {
         let mut command = Command::new(program);
+        let mut args = args.to_vec();
+        if self.is_verbose && args.first() == Some(&"run") {
+            args.insert(1, "--verbose");
+        }
         command
             .args(args)
             .current_dir(self.folder())
@@ -198,7 +210,7 @@ pub fn sandbox_alone_or_skip() -> Option<Squall> {
 fn sandboxed(squall: Squall) -> Option<Squall> {
     static CAN: OnceLock<bool> = OnceLock::new();
     if *CAN.get_or_init(|| exit_code(&squall.run(&["doctor"])) == 0) {
-        return Some(squall);
+        return Some(Squall { is_verbose: true, ..squall });
     }
     skip("this machine cannot make the sandbox; see `squall doctor`");
     None

@@ -216,7 +216,7 @@ const describe = (i) => `operation ${ops.number[i]}: client ${axis.clients[ops.c
 function pick(i) {
   picked = i;
   const command = `squall show ${axis.run} --op ${ops.number[i]}`;
-  said.textContent = i < 0 ? '' : `${describe(i)}. All of it: ${command}`;
+  said.textContent = i < 0 ? '' : `${describe(i)}. Details: ${command}`;
 }
 function follow() {
   const link = new URLSearchParams(window.location.hash.slice(1));
@@ -304,6 +304,6 @@ unpack().then(() => {
   follow();
   document.documentElement.dataset.ready = Math.round(performance.now());
 }).catch(({ message }) => { // the still picture and all tables stand without the operations
-  said.textContent = `The operations in this file are damaged: ${message}.`;
+  said.textContent = `The operations in this file are corrupt: ${message}.`;
   document.documentElement.dataset.damaged = message;
 });

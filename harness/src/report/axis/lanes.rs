@@ -84,8 +84,8 @@ fn faults(axis: &mut Axis, sources: &Sources<'_>) {
             let on = shown(&of(injection));
             let proof = match (injection.bit, injection.healed) {
                 (Some(true), Some(true)) => "took effect, healed",
-                (Some(true), _) => "took effect, not healed",
-                _ => "no effect seen",
+                (Some(true), _) => "took effect, but was not healed",
+                _ => "no effect observed",
             };
             let tip = format!("fault {} ({}) on {on}: {proof}", injection.id, shown(kind));
             axis.bars.push(Bar { from, to, y: y + 2, height: 16, color, label: on, tip });
@@ -149,7 +149,7 @@ fn leaders(axis: &mut Axis, sources: &Sources<'_>, logs: &Logs, nodes: &[String]
         let killed_ns = killed.map(|exit| exit.time_ns).find(|time_ns| *time_ns > from_ns);
         let (from, to) = (axis.us(from_ns), axis.us(killed_ns.unwrap_or(u64::MAX).min(to_ns)));
         let label = format!("leader, term {term}");
-        let tip = format!("{} led in term {term}", shown(&nodes[node]));
+        let tip = format!("{} was leader in term {term}", shown(&nodes[node]));
         axis.bars.push(Bar { from, to, y: y_of(node), height: 15, color: "ink", label, tip });
     }
 }
@@ -213,7 +213,7 @@ fn clocks(axis: &mut Axis, sources: &Sources<'_>) {
 fn offset(shape: &Value, lasted_us: u64) -> Option<(f64, String)> {
     let lasted_ms = lasted_us as f64 / 1_000.0;
     if shape.as_str() == Some("freeze") {
-        return Some((-lasted_ms, "stood still".into()));
+        return Some((-lasted_ms, "frozen".into()));
     }
     let number = |path: &str| shape.pointer(path).and_then(Value::as_f64);
     if let Some(ppm) = number("/drift/ppm") {
@@ -229,7 +229,7 @@ fn said(axis: &mut Axis, sources: &Sources<'_>, logs: &Logs, nodes: &[String]) {
         return;
     }
     let height = 12 * u32::try_from(nodes.len()).unwrap_or(u32::MAX);
-    let top = axis.lane("Log and rules", height + 18, None);
+    let top = axis.lane("Logs and violations", height + 18, None);
     rows(axis, top, 12, nodes);
     axis.label(top + height + 9, "rules", "ink-2");
     for said in &logs.lines {

@@ -85,14 +85,15 @@ impl ViolationRow {
 /// The decisive violation with all that is said about it.
 pub(super) fn exhibit(levels: &Levels) -> Option<Exhibit> {
     let violation = levels.decisive()?;
-    let title = format!("{} is broken: {}", violation.level.title(), violation.anomaly);
+    let title = format!("{} is violated: {}", violation.level.title(), violation.anomaly);
     Some(Exhibit {
         heading: title.clone(),
         why: violation.because.iter().map(|fact| sentence(fact)).collect(),
         drawing: draw::drawing(violation, title.clone()),
         title,
         signs: html! {
-            p.note { "An arrow points from a transaction to one that must come after it. The numbers are those of the reasons." }
+            p.note { "Each arrow points from a transaction to one that must be ordered after it. Its \
+                 number refers to the list of reasons." }
         },
         evidence: transactions(violation),
     })
@@ -107,7 +108,7 @@ fn transactions(violation: &Violation) -> Markup {
             [format!("T{number}"), long(&shown.text), shown.transaction.process.to_string(), lines];
         (cells(texts), false)
     });
-    table(["", "what it did", "process", "lines of the history"], rows)
+    table(["", "operations", "process", "history lines"], rows)
 }
 
 /// Every level with its answer.
@@ -121,7 +122,7 @@ pub(super) fn grid(levels: &Levels) -> Markup {
         };
         let is_promised = levels.promised == Some(level);
         html! {
-            (sign) " " @if is_promised { b { (level) ", promised" } } @else { (level) }
+            (sign) " " @if is_promised { b { (level) ", required" } } @else { (level) }
         }
     };
     let isolations = Isolation::DISTINCT.into_iter().rev();
@@ -131,6 +132,6 @@ pub(super) fn grid(levels: &Levels) -> Markup {
     });
     html! {
         h3 { "Isolation levels of this history" }
-        (table(["level", "alone", "with sessions", "in real time"], rows))
+        (table(["level", "any order", "with session order", "with real-time order"], rows))
     }
 }

@@ -53,14 +53,14 @@ pub(crate) fn page(report: &Report, of: &Material<'_>) -> Page {
         (why::title(summary.verdict), "why", why::section(report, of, &summary)),
         (when_title(&summary), "when", axis.as_ref().map(when).unwrap_or_default()),
         (
-            "Messages around it",
+            "Messages around the violation",
             "messages",
             messages.map(|messages| messages.body()).unwrap_or_default(),
         ),
         ("Rules", "rules", tables::rules(&summary)),
         ("Faults", "faults", tables::faults(&summary)),
         ("Latency by phase", "latency", tables::latency(&summary)),
-        ("Everything else", "everything", tables::everything(report, of, &summary)),
+        ("Configuration and files", "everything", tables::everything(report, of, &summary)),
     ];
     let sections: Vec<_> = sections.into_iter().filter(|(.., body)| !body.0.is_empty()).collect();
     let body = html! {
@@ -83,7 +83,7 @@ pub(crate) fn page(report: &Report, of: &Material<'_>) -> Page {
 }
 
 fn when_title(summary: &Summary<'_>) -> &'static str {
-    if summary.broken.is_empty() { "The run over time" } else { "When it happened" }
+    if summary.broken.is_empty() { "Timeline" } else { "Timeline of the violation" }
 }
 
 fn capital(word: &str) -> String {
@@ -126,7 +126,7 @@ fn head(report: &Report, of: &Material<'_>, summary: &Summary<'_>) -> Markup {
             }
             @for (kind, it) in summary.outages.kinds() {
                 li {
-                    "Longest outage of " (kind) ": " (it.describe_longest()) ". Available "
+                    "Longest outage for " (kind) ": " (it.describe_longest()) ". Available "
                     (it.describe_share()) " of the time."
                 }
             }
@@ -135,7 +135,7 @@ fn head(report: &Report, of: &Material<'_>, summary: &Summary<'_>) -> Markup {
             }
             @for found in known::bugs(report) {
                 li {
-                    "A known bug can explain it: " (found.about) " (fixed in " (found.fixed_in)
+                    "This known bug could be the cause: " (found.about) " (fixed in " (found.fixed_in)
                     "): " (reference(&found.reference))
                 }
             }
@@ -196,16 +196,20 @@ fn facts(
     let broken = summary.rules.iter().filter(|rule| rule.verdict == Verdict::Invalid).count();
     let hold = summary.rules.iter().filter(|rule| rule.verdict == Verdict::Valid).count();
     let rules = match broken {
-        0 if hold == summary.rules.len() => "all hold".to_owned(),
-        broken => format!("{broken} broken"),
+        0 if hold == summary.rules.len() => "all passed".to_owned(),
+        broken => format!("{broken} violated"),
     };
     vec![
         ("System", system.to_owned(), settings.trim().to_owned()),
         ("Workload", model, clients),
         ("Operations", count(summary.outcomes.all()), outcomes),
         ("Faults", n_faults.to_owned(), faults.to_owned()),
-        ("Length", format!("{} s", seconds(numbers.load_ms * 1_000_000)), "of load".to_owned()),
-        ("Rules", rules, format!("{hold} of {} hold", summary.rules.len())),
+        (
+            "Length",
+            format!("{} s", seconds(numbers.load_ms * 1_000_000)),
+            "of client load".to_owned(),
+        ),
+        ("Rules", rules, format!("{hold} of {} passed", summary.rules.len())),
     ]
 }
 
@@ -230,7 +234,7 @@ fn when(axis: &Axis) -> Markup {
             div.stage {
                 (axis.still())
                 canvas id="lanes" tabindex="0" role="img"
-                    aria-label="time axis: arrow keys move, plus and minus zoom" {}
+                    aria-label="timeline: use the arrow keys to pan, and plus and minus to zoom" {}
                 i id="cursor" hidden {}
                 p.tip id="tip" hidden {}
             }
@@ -238,15 +242,16 @@ fn when(axis: &Axis) -> Markup {
         }
         ul.legend {
             li { "blue: ok" }
-            li { "grey: failed, certainly did not happen" }
-            li { "amber: unknown, may have happened" }
-            li { "red: breaks a rule" }
-            li { "Drag to move, or on the strip to choose a part. Click an operation to see what it did." }
+            li { "grey: failed, had no effect" }
+            li { "amber: outcome unknown, may have taken effect" }
+            li { "red: part of a violation" }
+            li { "Drag the chart to pan, or drag in the overview strip to select a time range. \
+                 Click an operation for details." }
         }
         @if drawn < all {
             p.note {
-                (count(drawn)) " of " (count(all)) " operations are drawn one by one: all that are "
-                "rare, and an even sample of the others. The tables count all."
+                (count(drawn)) " of " (count(all)) " operations are drawn individually: every rare one, "
+                "and a uniform sample of the rest. The tables include all operations."
             }
         }
     }

@@ -31,7 +31,7 @@ pub(super) fn rules(summary: &Summary<'_>) -> Markup {
         let name = html! { (rule.name) };
         ([name, pill(rule.verdict), found], rule.verdict == Verdict::Invalid)
     });
-    table(["rule", "verdict", "on how much, or what was found"], rows)
+    table(["rule", "verdict", "evidence"], rows)
 }
 
 pub(super) fn faults(summary: &Summary<'_>) -> Markup {
@@ -41,8 +41,8 @@ pub(super) fn faults(summary: &Summary<'_>) -> Markup {
     let titles = [
         "fault",
         "on",
-        "at, s",
-        "for, s",
+        "start, s",
+        "length, s",
         "verified",
         "served",
         "first success, ms",
@@ -54,7 +54,7 @@ pub(super) fn faults(summary: &Summary<'_>) -> Markup {
     html! {
         (table(titles, summary.faults.iter().take(ROWS_MAX).map(fault)))
         @if summary.faults.len() > ROWS_MAX {
-            p.note { (summary.faults.len() - ROWS_MAX) " more are in verdict.json." }
+            p.note { (summary.faults.len() - ROWS_MAX) " more faults are listed in verdict.json." }
         }
         @if !points.is_empty() {
             (table(crash_points::TITLES, points.into_iter()))
@@ -64,8 +64,8 @@ pub(super) fn faults(summary: &Summary<'_>) -> Markup {
 
 fn fault(row: &FaultRow) -> ([Markup; 9], bool) {
     let verified = match (row.bit, row.healed) {
-        (true, true) => "effect and heal",
-        (true, false) => "effect, no heal",
+        (true, true) => "took effect, healed",
+        (true, false) => "took effect, not healed",
         (false, _) if row.skipped.is_some() => "skipped",
         (false, _) => "no effect",
     };
@@ -134,10 +134,10 @@ pub(super) fn everything(report: &Report, of: &Material<'_>, summary: &Summary<'
         @for note in summary.notes { p.note { "Note: " (note) "." } }
         @if let Some(line) = report.objects.line() { p.note { (line) } }
         @if let Some(folder) = of.folder {
-            (file("The plan", &folder.plan()))
-            (file("How it ran on this machine", &folder.resolved()))
+            (file("Test plan", &folder.plan()))
+            (file("Settings resolved for this machine", &folder.resolved()))
             @for node in header.iter().flat_map(|header| &header.nodes).take(100) {
-                (file(&format!("The command of {node}"), &folder.node(node).command()))
+                (file(&format!("Start command of {node}"), &folder.node(node).command()))
             }
             (logs(folder, header.map(|header| header.nodes.as_slice()).unwrap_or_default()))
             (files(folder.root()))
@@ -152,7 +152,7 @@ fn logs(folder: &RunFolder, nodes: &[String]) -> Markup {
     html! {
         @if !nodes.is_empty() {
             p.note {
-                "Logs of the nodes:"
+                "Node logs:"
                 @for node in nodes { " " a href=(format!("nodes/{node}/log.txt")) { (node) } }
             }
         }
@@ -175,7 +175,7 @@ fn files(folder: &Path) -> Markup {
     names.light_sort();
     html! {
         details {
-            summary { "Files of the run" }
+            summary { "Files in the run directory" }
             ul.files {
                 @for name in names.iter().take(ROWS_MAX) {
                     li {

@@ -13,10 +13,10 @@ use crate::report::{Material, Report};
 /// What the section is called.
 pub(super) fn title(verdict: Verdict) -> &'static str {
     match verdict {
-        Verdict::Valid => "Why it holds",
-        Verdict::Invalid => "Why it is broken",
-        Verdict::Unknown => "Why it is unknown",
-        Verdict::Vacuous => "Why it proves nothing",
+        Verdict::Valid => "Why the run is valid",
+        Verdict::Invalid => "Counterexample",
+        Verdict::Unknown => "Why the verdict is unknown",
+        Verdict::Vacuous => "Why the run is vacuous",
         Verdict::HarnessError => "Why the run failed",
     }
 }
@@ -65,7 +65,7 @@ fn others(of: &Material<'_>, others: &[Violation], more: usize) -> Markup {
     let (proved, named): (Vec<_>, Vec<_>) =
         others.iter().partition(|violation| violation.witness.is_some());
     html! {
-        @if !proved.is_empty() { h3 { (others.len() + more) " more objects break the rule" } }
+        @if !proved.is_empty() { h3 { (others.len() + more) " more objects violate the rule" } }
         @let (listed, rest) = proved.split_at(proved.len().min(LISTED_MAX));
         @for violation in listed { (other(violation, proof(of, violation))) }
         @if !rest.is_empty() {
@@ -80,7 +80,7 @@ fn others(of: &Material<'_>, others: &[Violation], more: usize) -> Markup {
         }
         @if !named.is_empty() {
             p.note {
-                "Not valid either: "
+                "Also not valid: "
                 @for (place, violation) in named.iter().enumerate() {
                     @if place > 0 { ", " }
                     (violation.object)
@@ -112,7 +112,7 @@ fn reasons(report: &Report) -> Markup {
             li { (sentence(&finding.message)) }
             @for line in finding.evidence.iter().take(20) { li { (line) } }
             @if finding.verdict == Verdict::Valid {
-                li { "Each verdict was replayed before it was believed." }
+                li { "Each result was verified by replaying its proof." }
             }
         }
     }

@@ -70,7 +70,7 @@ impl Site {
 
     pub(super) async fn answer<B>(&self, request: &Request<B>) -> Response<Body> {
         if request.method() != Method::GET && request.method() != Method::HEAD {
-            return refused(StatusCode::METHOD_NOT_ALLOWED, "only GET");
+            return refused(StatusCode::METHOD_NOT_ALLOWED, "only GET requests are supported");
         }
         if !self.is_ours(request.headers().get(header::HOST)) {
             return refused(StatusCode::MISDIRECTED_REQUEST, "unknown host name");
@@ -80,7 +80,9 @@ impl Site {
         let (runs, nights) = (self.runs.clone(), self.nights);
         // Files are read on a thread that may wait.
         let answer = tasks::blocking(move || route(&runs, nights, &path, &query)).await;
-        answer.unwrap_or_else(|_| refused(StatusCode::INTERNAL_SERVER_ERROR, "this page failed"))
+        answer.unwrap_or_else(|_| {
+            refused(StatusCode::INTERNAL_SERVER_ERROR, "failed to render this page")
+        })
     }
 
     /// Whether a browser means this server. A page of somebody else may have its name lead here,
@@ -100,7 +102,7 @@ impl Site {
 }
 
 fn route(runs: &Runs, nights: NightsPage, path: &str, query: &Query) -> Response<Body> {
-    let missing = || refused(StatusCode::NOT_FOUND, "there is no such page");
+    let missing = || refused(StatusCode::NOT_FOUND, "page not found");
     if path.is_empty() {
         return whole(HTML, list(runs, query, |listing| listing.html()).into_bytes());
     }
@@ -157,7 +159,7 @@ fn with_way_back(page: Vec<u8>, name: &str) -> Vec<u8> {
     };
     let mut way = "<a href=\"/\">all runs</a>".to_owned();
     if let Some((job, _)) = name.split_once('/') {
-        way += &format!(" <a href=\"/{}/\">the page before</a>", encoded(job));
+        way += &format!(" <a href=\"/{}/\">back</a>", encoded(job));
     }
     // Pages of comparisons and release checks before 0.2 have the name of the command there.
     for sign in ["<b>squall</b>", "<b>squall compare</b>", "<b>squall gate</b>"] {
@@ -180,7 +182,7 @@ fn list(runs: &Runs, query: &Query, show: impl FnOnce(&Listing<'_>) -> String) -
         Row {
             card,
             at: entry.at.into(),
-            job: entry.job.map(|job| job.kind),
+            job: entry.job.map(|job| jobs::label(job.kind)),
             goes_on: is_open && runs.find(&card.name).is_some_and(|run| goes_on(&run)),
             alike,
         }
@@ -200,7 +202,7 @@ fn list(runs: &Runs, query: &Query, show: impl FnOnce(&Listing<'_>) -> String) -
     let kinds = kinds.iter().filter(|_| kinds.len() > 1).map(|kind| {
         let is_this = query.kind == *kind;
         let other = if is_this { "" } else { kind };
-        (format!("{kind}s"), with(&|query| query.kind = other.to_owned()), is_this)
+        (format!("{}s", jobs::label(kind)), with(&|query| query.kind = other.to_owned()), is_this)
     });
     let views = views.chain(kinds);
     let has_more = chosen.len() > (query.page + 1) * ROWS;

@@ -30,6 +30,15 @@ pub(super) const JOBS: [Job; 3] = [
     Job { kind: "release check", page: "gate.html", data: "gate.json", text: "gate.txt" },
 ];
 
+/// The name under which a page shows a kind of result. Addresses keep the released `?kind=`.
+pub(super) fn label(kind: &'static str) -> &'static str {
+    match kind {
+        "night" => "fuzzing campaign",
+        "release check" => "release gate",
+        other => other,
+    }
+}
+
 /// Files of jobs that have an address beside their pages.
 pub(super) const FILES: [&str; 12] = [
     "summary.json",
@@ -55,7 +64,8 @@ pub(super) fn entry(folder: &Path, name: &str, known: Option<&Entry>) -> Option<
     let judged = JOBS.iter().find_map(|job| Some((changed(job.data)?, job)));
     let Some((changed, job)) = judged else {
         // A night that goes on, was ended, or is one part of several.
-        let sentence = "not judged yet: it goes on, was ended, or `squall merge` judges its parts";
+        let sentence = "no verdict yet: the campaign is still running, was interrupted, or is a shard that \
+             needs `squall merge`";
         let card = Card { sentence: sentence.into(), ..card(folder, name) };
         let changed = changed("night.json")?;
         return Some(Entry { changed, at: changed, card, job: Some(&JOBS[0]) });

@@ -51,8 +51,11 @@ pub(crate) fn serve(
     runtime.block_on(async {
         let listener = TcpListener::bind(listen).await.map_err(|error| match error.kind() {
             ErrorKind::AddrInUse => usage(
-                format!("another program listens on {listen}"),
-                format!("choose another port: `--listen {}:0` takes a free one", listen.ip()),
+                format!("the address {listen} is already in use"),
+                format!(
+                    "choose another port, or use `--listen {}:0` to pick a free one",
+                    listen.ip()
+                ),
             ),
             _ => anyhow::Error::new(error).context(format!("listen on {listen}")),
         })?;

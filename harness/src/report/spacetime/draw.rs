@@ -148,11 +148,11 @@ fn message_title(arranged: &Arranged<'_>, arrow: &Arrow<'_>) -> String {
     };
     let message = arrow.message;
     let fate = match (arrow.fate, arrow.falls) {
-        (Fate::Received, true) => ", received before it was sent: one of the traces is damaged",
+        (Fate::Received, true) => ", received before it was sent: one of the traces is corrupt",
         (Fate::Received, false) => "",
-        (Fate::Lost, _) => ", no receipt in the picture: lost or still in transit",
-        (Fate::Unseen, _) => ", whether it was received is not in the picture",
-        (Fate::Earlier, _) => ", sent before the picture",
+        (Fate::Lost, _) => ", not received within the diagram: lost or still in transit",
+        (Fate::Unseen, _) => ", delivery is outside the diagram",
+        (Fate::Earlier, _) => ", sent before the diagram starts",
     };
     format!(
         "{} from {} to {}, term {}{fate}",
@@ -182,7 +182,7 @@ fn event(arranged: &Arranged<'_>, place: usize) -> Markup {
 fn event_title(arranged: &Arranged<'_>, event: &NeighbourEvent) -> String {
     let node = arranged.around.lanes.get(event.lane).map_or_else(String::new, lane_name);
     format!(
-        "{}, {}; {node}, line {} of its trace, at {}, Lamport stamp {}",
+        "{}, {}; {node}, trace line {}, at {}, Lamport timestamp {}",
         event.label,
         long(&event.text),
         event.line,
@@ -235,7 +235,7 @@ fn axis(arranged: &Arranged<'_>) -> Markup {
     let left_out = |&(x, time_ns): &(f64, u64)| {
         let is_free = x - LANE_PX > end;
         end = if is_free { x + LANE_PX / 2.0 } else { end };
-        let label = format!("{} left out", duration(time_ns));
+        let label = format!("{} omitted", duration(time_ns));
         is_free.then(|| text(x, y + 34.0, "middle", "small", &label))
     };
     html! {

@@ -24,15 +24,15 @@ pub(super) fn exhibit(finding: &RuleFinding, arranged: &Arranged<'_>, drawing: D
     });
     let all = plural(arranged.points.len() as u64, "event");
     Exhibit {
-        title: format!("{} is broken", long(&finding.rule)),
+        title: format!("{} is violated", long(&finding.rule)),
         heading: format!("{}: {}", finding.rule, shortened(&finding.message, LINE_CHARS_MAX)),
         why: why.collect(),
         drawing,
         signs: html! { (signs(arranged)) p.note { (note(arranged)) } },
         evidence: html! {
-            h3 { "The events that break the rule" }
+            h3 { "Events that violate the rule" }
             (events(arranged, |event| event.breaks))
-            details { summary { "All " (all) " drawn" } (events(arranged, |_| true)) }
+            details { summary { "All " (all) " in the diagram" } (events(arranged, |_| true)) }
         },
     }
 }
@@ -41,31 +41,29 @@ fn signs(arranged: &Arranged<'_>) -> Markup {
     let events = &arranged.around.events;
     let has = |fate: Fate| arranged.arrows.iter().any(|arrow| arrow.fate == fate);
     legend(&[
-        (events.iter().any(|event| event.breaks), "✕ large red diamond: breaks the rule"),
-        (events.iter().any(|event| !is_end(&event.kind)), "◇ a step of the node"),
-        (has(Fate::Received), "→ a message, from its sending to its receipt"),
+        (events.iter().any(|event| event.breaks), "✕ large red diamond: violates the rule"),
+        (events.iter().any(|event| !is_end(&event.kind)), "◇ a local event on the node"),
+        (has(Fate::Received), "→ a message, from send to receive"),
         (
             has(Fate::Lost),
-            "dashed, ending in ✕: no receipt in the picture: lost or still in transit",
+            "dashed, ending in ✕: not received within the diagram (lost or still in transit)",
         ),
-        (has(Fate::Unseen), "—○ whether it was received is not in the picture"),
-        (has(Fate::Earlier), "○→ sent before the picture"),
-        (
-            arranged.zone().is_some(),
-            "shaded: from the first to the last event that breaks the rule",
-        ),
+        (has(Fate::Unseen), "—○ delivery is outside the diagram"),
+        (has(Fate::Earlier), "○→ sent before the diagram starts"),
+        (arranged.zone().is_some(), "shaded: from the first to the last event of the violation"),
         (true, "7 t3: index 7 of term 3"),
     ])
 }
 
 fn note(arranged: &Arranged<'_>) -> String {
-    let mut text = "Causes are left of their effects. Lengths are not to scale; the axis shows \
-                    the times of the nodes' clocks."
-        .to_owned();
+    let mut text =
+        "Causes are drawn to the left of their effects. Distances are not to scale; the axis \
+         shows the nodes' clock times."
+            .to_owned();
     let falling = arranged.arrows.iter().filter(|arrow| arrow.falls).count();
     if falling > 0 {
         text += &format!(
-            " {} received before being sent: one of the traces is damaged.",
+            " {} received before being sent: one of the traces is corrupt.",
             plural(falling as u64, "message")
         );
     }
@@ -84,5 +82,5 @@ fn events(arranged: &Arranged<'_>, is_in: impl Fn(&NeighbourEvent) -> bool) -> M
         ];
         (cells(texts), event.breaks)
     });
-    table(["time", "node", "event", "line of its trace", "Lamport stamp"], rows)
+    table(["time", "node", "event", "trace line", "Lamport timestamp"], rows)
 }

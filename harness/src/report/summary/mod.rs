@@ -252,10 +252,10 @@ fn meanwhile(timeline: &Timeline, broken: &Broken) -> String {
         }
     }
     match (active.is_empty(), last) {
-        (false, _) => sentence(&format!("active at that moment: {}", active.join(", "))),
-        (true, None) => "No fault was active before or during it.".to_owned(),
+        (false, _) => sentence(&format!("faults active at that time: {}", active.join(", "))),
+        (true, None) => "No fault was active before or during the violation.".to_owned(),
         (true, Some(last)) => format!(
-            "No fault was active. The last one before it, {}, was healed at {}.",
+            "No fault was active. The previous fault, {}, was healed at {}.",
             name(last),
             seconds(end_ns(last))
         ),

@@ -27,25 +27,28 @@ pub(super) fn of(report: &Report, named: &str, folder: Option<&RunFolder>) -> Ve
     let mut add = |what: &'static str, command| next.push(Next { what: what.into(), command });
     match report.judgement.verdict {
         Verdict::Invalid if has_plan => {
-            add("See how often it comes again", format!("squall replay {named} --runs 10"));
+            add(
+                "See how often the violation reproduces",
+                format!("squall replay {named} --runs 10"),
+            );
         }
         Verdict::Unknown => {
             let command = format!("{check} --budget 10m,8GiB");
-            add("Give the judge more time and memory", command);
+            add("Give the checker more time and memory", command);
         }
         Verdict::HarnessError if is_described(report) => {
-            add("See what the nodes said", format!("tail {named}/nodes/*/log.txt"));
+            add("Read the node logs", format!("tail {named}/nodes/*/log.txt"));
         }
         // It names its own remedy.
         Verdict::Vacuous => {}
         Verdict::HarnessError => {
-            add("See what this machine lacks", "squall doctor".to_owned());
+            add("Check what this machine supports", "squall doctor".to_owned());
         }
         Verdict::Valid | Verdict::Invalid => {}
     }
-    add("Judge the record again", check);
+    add("Check the saved history again", check);
     if let Some(Untried { what, command }) = untried::of(report) {
-        next.push(Next { what: format!("Not tried: {what}").into(), command });
+        next.push(Next { what: format!("Not tested: {what}").into(), command });
     }
     next
 }

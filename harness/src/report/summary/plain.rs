@@ -39,18 +39,19 @@ fn of_register(history: &History, clash: &Clash<'_>) -> Option<String> {
                 Some(format!("{reader} read {seen}, which no client ever wrote."))
             }
             (Some(Outcome::Fail), None) => {
-                Some(format!("{reader} read {seen}, although the write of {seen} was refused."))
+                Some(format!("{reader} read {seen}, although the write of {seen} had failed."))
             }
             _ => None,
         };
     };
     let later = duration(read.invoked_ns.saturating_sub(newer.returned_ns()?));
     let is_own = client(history, newer) == reader;
-    let what = if seen == "null" { "nothing".to_owned() } else { format!("the older {seen}") };
+    let what =
+        if seen == "null" { "nothing".to_owned() } else { format!("the stale value {seen}") };
     if newer.f == Function::Read {
         let newest = value(&history.shown_value(newer.observed()?));
         return Some(if is_own {
-            format!("{reader} read {newest} first and {what} {later} later.")
+            format!("{reader} read {newest}, and {later} later it read {what}.")
         } else {
             let other = client(history, newer).to_lowercase();
             format!("{reader} read {what}, {later} after {other} had read {newest}.")
@@ -58,7 +59,7 @@ fn of_register(history: &History, clash: &Clash<'_>) -> Option<String> {
     }
     let written = value(&history.shown_value(newer.argument));
     Some(if is_own {
-        format!("{reader} did not see its own write of {written}: it read {what}, {later} later.")
+        format!("{reader} did not see its own write of {written}: {later} later it read {what}.")
     } else {
         format!("{reader} read {what}, {later} after the write of {written} was acknowledged.")
     })
@@ -72,22 +73,22 @@ fn client(history: &History, operation: &Operation) -> String {
 /// What a verdict means.
 pub(super) fn of_verdict(report: &Report, timeline: &Timeline) -> String {
     let judgement = &report.judgement;
-    let Some(finding) = judgement.decisive() else { return "Nothing was judged.".to_owned() };
+    let Some(finding) = judgement.decisive() else { return "Nothing was checked.".to_owned() };
     let message = sentence(&finding.message.replace('`', ""));
     if judgement.verdict != Verdict::Valid {
         return message;
     }
     let on = plural(report.numbers.outcomes.all(), "operation");
     let faults = match timeline.injected().count() as u64 {
-        0 => "without a fault".to_owned(),
-        count => format!("through {}", plural(count, "fault")),
+        0 => "no faults".to_owned(),
+        count => plural(count, "fault"),
     };
     if judgement.examination.model.is_register() {
         format!(
-            "No client saw an old value after a newer one, and no acknowledged write was lost, \
-             in {on} {faults}."
+            "The history is linearizable: every operation appears to take effect at one instant \
+             between its invocation and its response. The run had {on} and {faults}."
         )
     } else {
-        format!("{} That holds of {on} {faults}.", message)
+        format!("{} The run had {on} and {faults}.", message)
     }
 }

@@ -35,9 +35,9 @@ pub(super) fn of(history: &History, report: &Report, timeline: &Timeline) -> Vec
     let healed = timeline.injected().filter(|fault| fault.healed == Some(true)).count() as u64;
     let ready = timeline.readiness.iter().filter(|ready| ready.ok).count() as u64;
     let holds = [
-        ("crash", format!("{} explained by a fault", plural(expected, "exit"))),
-        ("readiness", format!("{} until a node was ready", plural(ready, "wait"))),
-        ("heal", format!("{} verified to be healed", plural(healed, "fault"))),
+        ("crash", format!("{} caused by an injected fault", plural(expected, "exit"))),
+        ("readiness", format!("{} for node readiness succeeded", plural(ready, "wait"))),
+        ("heal", format!("{} verified as healed", plural(healed, "fault"))),
     ];
     for (name, message) in holds {
         if rules.iter().all(|rule| rule.name != name) {
@@ -51,7 +51,7 @@ pub(super) fn of(history: &History, report: &Report, timeline: &Timeline) -> Vec
         rules.push(Rule {
             name: "traces".into(),
             verdict: Verdict::Valid,
-            message: format!("the events of {} nodes break no rule", count(nodes as u64)),
+            message: format!("the traces of {} nodes violate no rule", count(nodes as u64)),
             evidence: Vec::new(),
         });
     }

@@ -29,7 +29,8 @@ pub(super) fn of(plan: &Plan, history: &History, clash: &Clash<'_>) -> Option<Se
             if r + w <= n {
                 return says(
                     format!(
-                        "R+W ≤ N ({r}+{w} ≤ {n}): a read may ask only replicas without the write"
+                        "R+W ≤ N ({r}+{w} ≤ {n}): a read quorum can miss every replica that has \
+                         the write"
                     ),
                     &format!("--r {majority} --w {majority}"),
                 );
@@ -37,21 +38,23 @@ pub(super) fn of(plan: &Plan, history: &History, clash: &Clash<'_>) -> Option<Se
             // Only then may one read see what the next does not.
             let is_read = history.function(newer) == "read" && newer.f == Function::Read;
             (is_read && !quorum.write_back).then(|| Setting {
-                allows: "without write-back, a value that one read saw may be missing for the next"
+                allows: "without write-back, one read can see a value that the next read misses"
                     .into(),
                 forbids: "the default, without --no-write-back".into(),
             })
         }
         SystemPlan::Raft(raft) if raft.bug.is_none() && raft.reads == Reads::Local => says(
-            "--read-mode local: a member answers from its own state, which may be old".into(),
+            "--read-mode local: a member serves reads from its own state, which may be stale"
+                .into(),
             "--read-mode read-index",
         ),
         SystemPlan::Raft(raft) if raft.bug.is_none() && raft.reads == Reads::Lease => says(
-            "--read-mode lease: reads are right only while all clocks run at one speed".into(),
+            "--read-mode lease: reads are correct only while all clocks run at the same rate"
+                .into(),
             "--read-mode read-index",
         ),
         SystemPlan::Etcd(etcd) if etcd.serializable => says(
-            "--serializable: one member answers alone, from its own state".into(),
+            "--serializable: a member serves reads from its own state, without a quorum".into(),
             "the default, without --serializable",
         ),
         _ => None,

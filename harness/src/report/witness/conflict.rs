@@ -86,9 +86,9 @@ fn explain(
             operation.outcome == Outcome::Fail && history.value(operation.argument) == seen
         });
         let sentence = if refused {
-            format!("write {} was refused", value(seen))
+            format!("write {} failed", value(seen))
         } else {
-            format!("nobody wrote {}", value(seen))
+            format!("no client wrote {}", value(seen))
         };
         return conflict(sentence, None);
     }
@@ -100,7 +100,7 @@ fn explain(
     if let (Some(begin_ns), Some(end_ns)) = (begun_after, bad.returned_ns())
         && ended_ns(bad).is_some_and(|ended_ns| ended_ns < begin_ns)
     {
-        let sentence = format!("written only {} later", duration(begin_ns - end_ns));
+        let sentence = format!("not written until {} later", duration(begin_ns - end_ns));
         return conflict(sentence, Some((end_ns, begin_ns)));
     }
     // Whatever stands after the value's write and ended before the read began had replaced the
@@ -111,13 +111,13 @@ fn explain(
         other && ended_ns(operations[place]).is_some_and(|ended_ns| ended_ns < bad.invoked_ns)
     });
     let Some(first) = replaced.min_by_key(|&place| (operations[place].returned_ns(), place)) else {
-        return conflict("no place left".into(), None);
+        return conflict("no linearization point".into(), None);
     };
     let end_ns = operations[first].returned_ns().unwrap_or(bad.invoked_ns);
     let effect = effects[first].as_ref();
     let how = if effect.and_then(Effect::leaves).is_some() { "acknowledged" } else { "read" };
     let sentence = format!(
-        "{} was {how} {} before",
+        "{} was {how} {} earlier",
         value(effect.map_or("null", Effect::after)),
         duration(bad.invoked_ns - end_ns)
     );

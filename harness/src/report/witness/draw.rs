@@ -257,8 +257,8 @@ impl Canvas<'_> {
             [Some(shown.operation.invoked_ns), shown.operation.returned_ns()].into_iter().flatten()
         });
         let ticks: BTreeSet<u64> = sorting::set(moments);
-        let note = "the value follows from the witness alone; \
-                    the operations around it have no order of their own";
+        let note =
+            "value derived from the counterexample alone; the other operations are not ordered";
         html! {
             (line(left - 8.0, y, right, y, "axis"))
             @for x in ticks.into_iter().map(|time_ns| self.layout.x(time_ns)) {
@@ -309,7 +309,7 @@ impl Canvas<'_> {
             if stretch.hidden > 0 {
                 label += &format!(", {}", plural(stretch.hidden, "operation"));
             }
-            label += " left out";
+            label += " omitted";
             let half = columns(&label) * SMALL_PX / 2.0;
             let x = stretch.x.max(half + 4.0).min(self.layout.width - half - 4.0);
             let line = ends.iter().position(|end| x - half > *end)?;
@@ -365,7 +365,7 @@ fn title(history: &History, shown: &Shown<'_>, row: &str) -> String {
         shown.full.as_deref().map_or_else(String::new, |value| format!(", value {}", long(value)));
     let lines = operation.complete_line().map_or_else(String::new, |line| format!(", {line}"));
     format!(
-        "{}, {row}: invoked {}, {returned}{after}; lines {}{lines} of the history",
+        "{}, {row}: invoked {}, {returned}{after}; history lines {}{lines}",
         shown.label,
         history.moment(operation.invoked_ns, 9),
         operation.invoke_line()

@@ -29,7 +29,7 @@ pub(super) fn label(history: &History, operation: &Operation, part: Part) -> Str
     };
     match operation.outcome {
         Outcome::Ok => text,
-        Outcome::Fail => format!("{text}, refused"),
+        Outcome::Fail => format!("{text}, failed"),
         Outcome::Unknown => format!("{text}, unknown"),
     }
 }
@@ -64,7 +64,7 @@ pub(super) fn general(history: &History, operation: &Operation, seen: Option<&st
     };
     match operation.outcome {
         Outcome::Ok => text,
-        Outcome::Fail => format!("{text}, refused"),
+        Outcome::Fail => format!("{text}, failed"),
         Outcome::Unknown => format!("{text}, unknown"),
     }
 }

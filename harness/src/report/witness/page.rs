@@ -31,7 +31,7 @@ pub(super) fn exhibit(
         drawing,
         signs: html! {
             (signs(scene))
-            p.note.push { "Push the picture sideways to see all of it." }
+            p.note.push { "Scroll sideways to see the whole diagram." }
             p.note { (note(layout)) }
         },
         evidence: html! {
@@ -54,24 +54,24 @@ fn signs(scene: &Scene<'_>) -> Markup {
     let refused = scene.shown.iter().any(|shown| shown.operation.outcome == Outcome::Fail);
     let zone = scene.conflict.as_ref().is_some_and(|conflict| conflict.zone_ns.is_some());
     legend(&[
-        (!scene.order.is_empty(), "● where an operation takes effect"),
-        (has(Part::Impossible), "✕ no place left for this one"),
-        (zone, "shaded: the gap that forbids any order"),
-        (has(Part::Proof), "blue: needed for the proof"),
-        (has(Part::Context), "grey: other operations on it"),
+        (!scene.order.is_empty(), "● linearization point"),
+        (has(Part::Impossible), "✕ this operation cannot be linearized"),
+        (zone, "shaded: the interval that rules out every order"),
+        (has(Part::Proof), "blue: part of the counterexample"),
+        (has(Part::Context), "grey: other operations on the same object"),
         (open, "dashed ▸ outcome unknown: may take effect at any later time"),
-        (refused, "dotted ■ refused: had no effect"),
+        (refused, "dotted ■ failed: had no effect"),
         (!scene.faults.is_empty(), "tinted: an active fault"),
     ])
 }
 
 fn note(layout: &Layout) -> String {
     let mut text =
-        "Order and overlap are exact. Lengths are not to scale; the axis shows the times."
+        "Order and overlap are exact. Distances are not to scale; the axis shows the real times."
             .to_owned();
     if layout.hidden > 0 {
         text += &format!(
-            " {} of this object in the same stretch of time {} not drawn.",
+            " {} on this object in the same interval {} not shown.",
             plural(layout.hidden, "operation"),
             if layout.hidden == 1 { "is" } else { "are" }
         );
@@ -81,8 +81,8 @@ fn note(layout: &Layout) -> String {
 
 fn operations_title(witness: &Witness) -> String {
     match witness.operations.len() {
-        1 => "The operation that proves it".to_owned(),
-        operations => format!("The {} operations that prove it", count(operations as u64)),
+        1 => "The operation in the counterexample".to_owned(),
+        operations => format!("The {} operations in the counterexample", count(operations as u64)),
     }
 }
 
@@ -120,15 +120,7 @@ fn operations(history: &History, scene: &Scene<'_>) -> Markup {
         ];
         (cells(texts), shown.part == Part::Impossible)
     });
-    let titles = [
-        "number",
-        "invoked",
-        "returned",
-        "client",
-        "node",
-        "operation",
-        "value",
-        "lines of the history",
-    ];
+    let titles =
+        ["number", "invoked", "returned", "client", "node", "operation", "value", "history lines"];
     table(titles, rows)
 }

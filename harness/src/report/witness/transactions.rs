@@ -11,7 +11,7 @@ pub(in crate::report) fn files(judgement: &Judgement) -> Option<(String, String)
     let violation = levels.decisive()?;
     let size = plural(violation.transactions.len() as u64, "transaction");
     let (title, level) = (violation.level.title(), violation.level);
-    let mut text = format!("{title} ({level}) is broken: {}, in {size}\n", violation.anomaly);
+    let mut text = format!("{title} ({level}) is violated: {}, in {size}\n", violation.anomaly);
     for lines in [&violation.because, &violation.lines()] {
         text.push('\n');
         lines.iter().for_each(|line| text += &format!("  {}\n", shown(line)));

@@ -166,13 +166,13 @@ impl Membership {
             let members: BTreeSet<&String> = sorting::set(list.voters.iter().chain(list.learners));
             match self.take(&step, &leader, &members).await? {
                 Asked::Done => return Ok(Round::Done),
-                Asked::NotYet(said) => why = format!("{} rejected the request: {said}", leader.id),
+                Asked::NotYet(said) => why = format!("{} refused the request: {said}", leader.id),
                 Asked::Unknown(said) => {
                     why = format!("{} did not confirm the request: {said}", leader.id)
                 }
                 Asked::Refused(said) => {
                     return Ok(Round::Hopeless(format!(
-                        "{} rejected the request permanently: {said}",
+                        "{} refused the request permanently: {said}",
                         leader.id
                     )));
                 }

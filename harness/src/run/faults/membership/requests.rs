@@ -133,7 +133,7 @@ impl Membership {
                         format!("{} carried out the request", leader.id)
                     }
                     Asked::NotYet(why) | Asked::Refused(why) => {
-                        format!("{} rejected the request: {why}", leader.id)
+                        format!("{} refused the request: {why}", leader.id)
                     }
                     Asked::Unknown(why) => {
                         format!("{} did not confirm the request: {why}", leader.id)

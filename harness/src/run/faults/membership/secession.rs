@@ -55,7 +55,7 @@ impl Membership {
         let answer = match request.join_next().await.transpose()? {
             Some(Asked::Done) => "carried out the membership change".to_owned(),
             Some(Asked::NotYet(why) | Asked::Refused(why)) => {
-                format!("rejected the membership change: {why}")
+                format!("refused the membership change: {why}")
             }
             Some(Asked::Unknown(why)) => format!("did not confirm the membership change: {why}"),
             None => "was not sent the membership change".to_owned(),

@@ -1,0 +1,75 @@
+//! The default output of `squall run`: the most important lines that fit on one screen.
+
+/// The most lines that `squall run` prints to stdout without `--verbose`. The seed, the expected
+/// duration and the progress go to stderr, and bring the total to 20.
+pub(super) const LINES_MAX: usize = 16;
+
+const OMITTED: &str = "  … more in report.txt, or with `--verbose`\n";
+
+/// How much a reader needs a paragraph of the verdict, from least to most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Importance {
+    /// Never shown in the brief output.
+    VerboseOnly,
+    Background,
+    Note,
+    OtherFinding,
+    Evidence,
+    /// A known bug or a lost file that could explain the violation.
+    LikelyCause,
+    /// What was run.
+    Context,
+    KeyEvidence,
+    Verdict,
+}
+
+/// One or more printed lines, which are kept or omitted together.
+#[derive(Debug)]
+pub(super) struct Paragraph {
+    pub(super) importance: Importance,
+    pub(super) text: String,
+}
+
+/// Joins the paragraphs, omitting the least important ones until at most `lines_max` lines remain.
+/// A final line says so if anything was omitted for lack of room.
+pub(super) fn fit(mut paragraphs: Vec<Paragraph>, lines_max: usize) -> String {
+    paragraphs.retain(|paragraph| paragraph.importance != Importance::VerboseOnly);
+    let mut footer = "";
+    loop {
+        let texts = paragraphs.iter().map(|paragraph| paragraph.text.as_str());
+        let text: String = texts.chain([footer]).collect();
+        // Of equally important paragraphs, the last goes first.
+        let least = (0..paragraphs.len()).rev().min_by_key(|&index| paragraphs[index].importance);
+        match least.filter(|&index| paragraphs[index].importance != Importance::Verdict) {
+            Some(index) if text.lines().count() > lines_max => paragraphs.remove(index),
+            _ => return text,
+        };
+        footer = OMITTED;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fitted(lines_max: usize) -> String {
+        let paragraphs = [
+            (Importance::Context, "what ran\n"),
+            (Importance::Verdict, "INVALID\n"),
+            (Importance::Evidence, "first\n"),
+            (Importance::Evidence, "second\n"),
+            (Importance::Note, "a note\non two lines\n"),
+            (Importance::VerboseOnly, "counters\n"),
+        ];
+        let paragraph = |(importance, text): (_, &str)| Paragraph { importance, text: text.into() };
+        fit(paragraphs.map(paragraph).into(), lines_max)
+    }
+
+    #[test]
+    fn the_least_important_paragraphs_are_omitted_and_the_reader_is_told() {
+        assert_eq!(fitted(6), "what ran\nINVALID\nfirst\nsecond\na note\non two lines\n");
+        assert_eq!(fitted(5), format!("what ran\nINVALID\nfirst\nsecond\n{OMITTED}"));
+        assert_eq!(fitted(4), format!("what ran\nINVALID\nfirst\n{OMITTED}"));
+        assert_eq!(fitted(0), format!("INVALID\n{OMITTED}"));
+    }
+}
