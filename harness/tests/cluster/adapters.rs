@@ -82,7 +82,7 @@ fn followers_that_redirect_their_clients_are_replicas() {
     assert_eq!(exit_code(&said), 0, "{}", said.text());
     let doctor = squall.run(&["doctor", "db.toml"]);
     assert!(
-        doctor.stdout.contains("with the field `leader`, clients go there"),
+        doctor.stdout.contains("set `leader` in the cluster file so that clients connect"),
         "{}",
         doctor.text()
     );
@@ -114,7 +114,7 @@ fn a_question_for_the_leader_that_takes_too_long_is_named() {
     let leader = "leader = 'sleep 30; test $NODE = n1'";
     let said = run(&squall, &file(&store("plain"), leader), &[]);
     assert_eq!(exit_code(&said), 255, "{}", said.text());
-    assert!(said.stdout.contains("`leader` does not end within 2 s"), "{}", said.text());
+    assert!(said.stdout.contains("`leader` check did not finish within 2 s"), "{}", said.text());
 }
 
 /// Lists in the memory of n1, behind a client that ends at anything but a transaction.
@@ -149,7 +149,7 @@ fn a_client_may_know_transactions_and_nothing_else() {
     let text = "port = 8080\nrun = 'exec python3 $FILES/lists.py'\nclient = 'python3 client.py'\n";
     let said = run(&squall, text, &["--workload", "list-append"]);
     assert_eq!(exit_code(&said), 0, "{}", said.text());
-    assert!(said.stdout.contains("not tried: partitions, killed nodes"), "{}", said.text());
+    assert!(said.stdout.contains("did not test partitions, node crashes"), "{}", said.text());
 }
 
 #[test]

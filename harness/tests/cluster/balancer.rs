@@ -37,7 +37,7 @@ fn clients_behind_a_balancer_reach_all_nodes_and_its_faults_bite_and_heal() {
         "--seed",
         "3",
     ]);
-    if lacks(&said, "no method to balance by NAT works here") {
+    if lacks(&said, "cannot set up NAT for the load balancer") {
         return;
     }
     assert_eq!(said.status.code(), Some(0), "{}", said.text());
@@ -104,7 +104,7 @@ fn a_lost_rack_is_lost_for_clients_behind_a_balancer_too() {
         "--seed",
         "4",
     ]);
-    if lacks(&said, "no method to balance by NAT works here") {
+    if lacks(&said, "cannot set up NAT for the load balancer") {
         return;
     }
     assert_eq!(said.status.code(), Some(0), "{}", said.text());
@@ -135,18 +135,25 @@ fn what_does_not_go_together_is_refused_in_a_sentence() {
     let Some(squall) = sandbox_or_skip() else { return };
     for (args, words) in [
         ("--faults lb-flush", "add one with `--lb`"),
-        ("--lb --network switch", "it needs NAT in the kernel"),
-        ("--lb --pcap", "leave out `pcap`"),
+        ("--lb --network switch", "the load balancer needs kernel NAT"),
+        ("--lb --pcap", "remove `pcap`"),
         (
             "--lb --faults delay,kill,loss",
-            "links behind it can only be cut (`partition`), not degraded; remove delay, loss.",
+            "links behind a load balancer can only be cut (`partition`), not degraded; remove \
+             delay, loss.",
         ),
-        ("--lb --network kernel --faults delay", "links behind it can only be cut (`partition`)"),
-        ("--overlay vxlan --network switch", "it needs the network `kernel`"),
-        ("--overlay vxlan --faults reset", "links below it can only be cut (`partition`)"),
+        (
+            "--lb --network kernel --faults delay",
+            "links behind a load balancer can only be cut (`partition`)",
+        ),
+        ("--overlay vxlan --network switch", "needs the network back end `kernel`"),
+        (
+            "--overlay vxlan --faults reset",
+            "links below an overlay network can only be cut (`partition`)",
+        ),
         ("--overlay gre", "invalid value 'gre'"),
-        ("--overlay vxlan --lb", "use one of them"),
-        ("--topology 3x2 --cidr 100.64.0.0/16 --overlay vxlan", "choose another network"),
+        ("--overlay vxlan --lb", "remove one of them"),
+        ("--topology 3x2 --cidr 100.64.0.0/16 --overlay vxlan", "choose another address range"),
     ] {
         let all: Vec<&str> = ["run"].into_iter().chain(args.split(' ')).collect();
         let said = squall.run(&all);

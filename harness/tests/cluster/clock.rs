@@ -79,7 +79,7 @@ fn versions_that_are_made_of_the_wall_clock_are_invalid_by_a_fault_outside_their
         squall.run(&[&["run"], &setting[..], &["--faults", "clock", "--time", "8s"]].concat());
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     assert!(
-        run.stdout.contains("note: the system does not claim to survive these faults: clock"),
+        run.stdout.contains("note: the system does not claim to tolerate these faults: clock"),
         "{}",
         run.stdout
     );
@@ -87,7 +87,8 @@ fn versions_that_are_made_of_the_wall_clock_are_invalid_by_a_fault_outside_their
     let all =
         squall.run(&[&["plan"], &setting[..], &["--faults", "all", "--time", "70s"]].concat());
     assert!(
-        all.stderr.contains("left out fault clock: quorum does not claim to survive it"),
+        all.stderr
+            .contains("omitted the fault clock: quorum does not claim to tolerate this fault"),
         "{}",
         all.stderr
     );
@@ -205,8 +206,9 @@ fn a_node_that_reads_the_clock_past_the_vdso_is_named_and_a_proxy_does_not_speak
     let Some(bin) = wrapped_etcd(&squall, past) else { return };
     let run = run_etcd(&squall, &bin);
     assert!(
-        run.stdout
-            .contains("clock faults do not reach n1 (`perl`): it reads the clock by system calls"),
+        run.stdout.contains(
+            "clock faults do not affect n1 (`perl`): it reads the clock through direct system calls"
+        ),
         "{}",
         run.text()
     );

@@ -17,7 +17,7 @@ fn a_planted_bug_where_theory_allows_no_violation_is_marked() {
         squall.run(&[&words[..], &["--repetitions", "1", "--seed", "3", "--out", "c"]].concat());
     assert_eq!(exit_code(&said), 0, "{}", said.text());
     assert!(said.stdout.starts_with("Use quorum: "), "{}", said.text());
-    assert!(said.stdout.contains("≠ quorum --bug Q07 under none: theory"), "{}", said.text());
+    assert!(said.stdout.contains("≠ quorum --bug Q07 with faults none: theory"), "{}", said.text());
     assert_eq!(said.stdout.contains("debug build"), cfg!(debug_assertions), "{}", said.text());
     let compared = json(&squall, "c/compare.json");
     let (wrong, good) = (&compared["cells"][0], &compared["cells"][1]);
@@ -44,9 +44,9 @@ fn an_upgrade_that_drops_fields_does_not_pass_the_gate() {
     let said = squall.run(&["gate", "gate.toml", "--seed", "3", "--out", "g"]);
     assert_eq!(exit_code(&said), 1, "{}", said.text());
     assert_eq!(said.stdout.contains("debug build"), cfg!(debug_assertions), "{}", said.text());
-    assert!(said.stdout.contains("1 of 1 run broke a promise"), "{}", said.text());
+    assert!(said.stdout.contains("1 of 1 run had a violation"), "{}", said.text());
     assert!(
-        said.stdout.contains("control: the old version alone: no violation in 1 run"),
+        said.stdout.contains("control runs with only the old version: no violation in 1 run"),
         "{}",
         said.text()
     );

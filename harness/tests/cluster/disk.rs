@@ -29,10 +29,10 @@ fn what_was_acknowledged_survives_power_failures_and_torn_writes() {
             squall.run(&["run", system, "--time", "9s", "--faults", "power,torn", "--seed", "2"]);
         assert_eq!(exit_code(&run), 0, "{}", run.text());
         for text in said(&squall, "power", "probed") {
-            assert_eq!(text, "synced bytes are there, bytes that were not synced are gone");
+            assert_eq!(text, "synced bytes are intact, unsynced bytes are lost");
         }
         for text in said(&squall, "torn", "probed") {
-            assert!(text.starts_with("synced bytes are there"), "{text}");
+            assert!(text.starts_with("synced bytes are intact"), "{text}");
         }
         said(&squall, "power", "healed");
         let resolved: Value = serde_json::from_str(
@@ -137,7 +137,7 @@ fn damage(squall: &Squall, fault: &Value) -> Vec<Value> {
     fs::write(&path, plan.to_string()).expect("a plan");
     let run = squall.run(&["run", "--plan", &path.display().to_string()]);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
-    assert!(run.stdout.contains("does not claim to survive these faults"), "{}", run.text());
+    assert!(run.stdout.contains("does not claim to tolerate these faults"), "{}", run.text());
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
     let events = history.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let exits = events.filter(|event| event["f"] == "exit" && event["value"]["node"] == "n2");
@@ -160,7 +160,7 @@ fn a_rotten_log_is_refused_and_never_served() {
     assert!(log.contains("is damaged at byte"), "{log}");
     let text = said(&squall, "bit-rot", "probed").remove(0);
     assert!(
-        text.ends_with("; a read saw 1 flipped bit of the probe's; 40 bits of the node's flipped"),
+        text.ends_with("; flipped bits: 1 read back from the probe file, 40 in the node's data"),
         "{text}"
     );
 }
@@ -176,7 +176,7 @@ fn a_log_whose_writes_went_elsewhere_is_refused() {
     );
     assert!(!exits.is_empty() && exits.iter().all(|exit| exit["expected"] == true), "{exits:?}");
     let text = said(&squall, "misdirected-write", "probed").remove(0);
-    assert!(text.ends_with("a write lands elsewhere"), "{text}");
+    assert!(text.ends_with("a test write landed at a wrong offset"), "{text}");
 }
 
 #[test]

@@ -62,12 +62,12 @@ fn doctor_does_not_vouch_for_a_failover_that_it_did_not_see() {
     let Some(squall) = sandbox_or_skip() else { return };
     describe(&squall, &primary_only(), "leader = '[ $ID = 1 ]'");
     let said = expect(&call(&squall, "doctor", "--wait 6s"), 0);
-    assert!(!said.contains("can be trusted"), "{said}");
+    assert!(!said.contains("self-test passed"), "{said}");
     assert!(
-        said.contains("not observed another node leads") && said.contains("--wait 18s"),
+        said.contains("not observed another node becomes leader") && said.contains("--wait 18s"),
         "{said}"
     );
-    assert!(said.contains("not observed every node sees"), "{said}");
+    assert!(said.contains("not observed a value written through one node"), "{said}");
     assert!(squall.latest().join("nodes/n2/log.txt").exists());
 }
 
@@ -126,5 +126,8 @@ fn a_plan_follows_a_slow_store_and_warns_of_faults_that_are_too_short() {
         );
     }
     let said = expect(&call(&squall, "plan", "--seed 1 --time 5s"), 0);
-    assert!(said.contains("shorter than a takeover") && said.contains("longer `--time`"), "{said}");
+    assert!(
+        said.contains("shorter than the store's failover time") && said.contains("longer `--time`"),
+        "{said}"
+    );
 }

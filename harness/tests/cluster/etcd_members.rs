@@ -63,10 +63,12 @@ fn a_member_that_is_taken_out_ends_and_comes_back_as_a_new_one() {
     };
     assert_eq!(state(&stages, 0), json!({"removed": ["n2"]}));
     let out = said(&stages, 0, "probed");
-    assert!(out.contains("shows it; n2 is out, and its process ended with"), "{out}");
+    let removed = "reports the requested membership; n2 was removed from the cluster, and its \
+                   process ended with";
+    assert!(out.contains(removed), "{out}");
     let back = said(&stages, 0, "healed");
     assert!(
-        back.contains("n2, which came back as a new member with nothing, votes and serves"),
+        back.contains("n2 rejoined as a new member without data, and is now a voter and serves"),
         "{back}"
     );
     assert!(
@@ -87,10 +89,13 @@ fn a_leader_that_is_taken_out_is_followed_by_another_one() {
     let led =
         applied["resolved"]["resolved"]["nodes"][0].as_str().expect("the leader of that moment");
     let out = said(&stages, 0, "probed");
-    assert!(!out.contains(&format!("{led} shows it")), "whoever is left says so: {out}");
+    assert!(
+        !out.contains(&format!("{led} reports the requested membership")),
+        "whoever is left says so: {out}"
+    );
     assert!(
         said(&stages, 0, "healed")
-            .contains(&format!("{led}, which came back as a new member with nothing"))
+            .contains(&format!("{led} rejoined as a new member without data"))
     );
     assert!(!lives(&squall, led).is_empty());
 }
@@ -105,15 +110,14 @@ fn a_cluster_shrinks_to_one_member_and_grows_back() {
     assert_eq!(state(&stages, 0), json!({"removed": ["n1", "n2"]}));
     let out = said(&stages, 0, "probed");
     assert!(
-        out.contains("n3 shows it") && out.contains("n1 is out") && out.contains("n2 is out"),
+        out.contains("n3 reports the requested membership")
+            && out.contains("n1 was removed")
+            && out.contains("n2 was removed"),
         "{out}"
     );
     let back = said(&stages, 0, "healed");
     for node in ["n1", "n2"] {
-        assert!(
-            back.contains(&format!("{node}, which came back as a new member with nothing")),
-            "{back}"
-        );
+        assert!(back.contains(&format!("{node} rejoined as a new member without data")), "{back}");
         assert!(ends(&squall, node).iter().all(|expected| *expected));
     }
     assert!(lives(&squall, "n3").is_empty(), "it stayed");
@@ -128,11 +132,14 @@ fn a_dead_member_is_replaced_by_a_node_that_was_never_there() {
     };
     assert_eq!(state(&stages, 0), json!({"down": ["n2"], "removed": ["n2"], "joined": ["n4"]}));
     let replaced = said(&stages, 0, "probed");
-    assert!(replaced.contains("n4, which was never there before, votes and serves"), "{replaced}");
+    assert!(
+        replaced.contains("n4 joined for the first time, and is now a voter and serves"),
+        "{replaced}"
+    );
     let back = said(&stages, 0, "healed");
     assert!(
-        back.contains("n2, which came back as a new member with nothing")
-            && back.contains("n4 is out"),
+        back.contains("n2 rejoined as a new member without data")
+            && back.contains("n4 was removed"),
         "{back}"
     );
     assert!(ends(&squall, "n2").iter().all(|expected| *expected));
@@ -148,10 +155,17 @@ fn a_cluster_grows_by_members_that_it_announces_and_lets_them_go() {
     let (grown, shrunk) = (said(&stages, 0, "probed"), said(&stages, 0, "healed"));
     for node in ["n4", "n5"] {
         assert!(
-            grown.contains(&format!("{node}, which was never there before, votes and serves")),
+            grown.contains(&format!(
+                "{node} joined for the first time, and is now a voter and serves"
+            )),
             "{grown}"
         );
-        assert!(shrunk.contains(&format!("{node} is out, and its process ended with")), "{shrunk}");
+        assert!(
+            shrunk.contains(&format!(
+                "{node} was removed from the cluster, and its process ended with"
+            )),
+            "{shrunk}"
+        );
         assert!(ends(&squall, node).iter().all(|expected| *expected));
     }
 }

@@ -19,7 +19,7 @@ pub(crate) fn exact_or_skip() -> Option<Squall> {
     let said = squall.run(&["doctor"]);
     let line = said.stdout.lines().find(|line| line.starts_with("exact replay"));
     let line = line.expect("the doctor says whether it can be");
-    if !line.contains(": yes") {
+    if !line.contains(": available") {
         missing("qemu-system-x86");
         return None;
     }
@@ -52,7 +52,7 @@ fn a_recorded_run_comes_again_with_the_same_bytes_and_never_another_one() {
     let [path, out] = [&*folder, elsewhere.path()].map(|path| path.display().to_string());
     let again = squall.run(&["replay", &path, "--exact", "--out", &out]);
     assert_eq!(exit_code(&again), exit_code(&run), "{}", again.text());
-    assert!(again.stdout.contains("the same bytes again"), "{}", again.text());
+    assert!(again.stdout.contains("files are byte-identical to the recording"), "{}", again.text());
 
     // What cannot be the same is refused before it starts.
     let other = squall.run(&["replay", "latest", "--exact", "--", "etcd", "--serializable"]);
@@ -63,12 +63,16 @@ fn a_recorded_run_comes_again_with_the_same_bytes_and_never_another_one() {
         .expect("it can be written");
     let other = squall.run(&["replay", "latest", "--exact"]);
     assert_eq!(exit_code(&other), 254, "{}", other.text());
-    assert!(other.stderr.contains("its log does not play"), "{}", other.text());
+    assert!(
+        other.stderr.contains("cannot be replayed with the installed QEMU"),
+        "{}",
+        other.text()
+    );
     fs::write(&recording, text).expect("it can be written");
     let log = folder.join("exact/log.gz");
     let bytes = read(&log);
     fs::write(&log, &bytes[..bytes.len() / 2]).expect("it can be written");
     let other = squall.run(&["replay", "latest", "--exact"]);
     assert_eq!(exit_code(&other), 254, "{}", other.text());
-    assert!(other.stderr.contains("missing or damaged"), "{}", other.text());
+    assert!(other.stderr.contains("missing or corrupt"), "{}", other.text());
 }

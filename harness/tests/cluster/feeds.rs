@@ -87,7 +87,7 @@ fn run(mistake: &str) -> Option<Said> {
 fn feeds_that_lose_nothing_are_valid() {
     let Some(run) = run("none") else { return };
     assert_eq!(exit_code(&run), 0, "{}", run.text());
-    assert!(run.stdout.contains("change feeds were judged too"), "{}", run.text());
+    assert!(run.stdout.contains("change feeds were also checked"), "{}", run.text());
 }
 
 #[test]
@@ -95,9 +95,9 @@ fn feeds_that_lose_nothing_are_valid() {
 fn every_mistake_of_a_feed_is_found() {
     for (mistake, said) in [
         ("lost", "lost `"),
-        ("changed", "which nobody wrote"),
-        ("twice", "twice within one opening"),
-        ("early", "only after its bookmark"),
+        ("changed", "which no client wrote"),
+        ("twice", "twice within one subscription"),
+        ("early", "after its bookmark"),
     ] {
         let Some(run) = run(mistake) else { return };
         assert_eq!(exit_code(&run), 1, "{mistake}: {}", run.text());

@@ -29,7 +29,7 @@ fn parts_of_a_night_are_worth_what_the_whole_is_worth() {
     assert!(night["canary_found_in"].is_u64(), "{night}");
     let half = squall.run(&["merge", "a", "--out", "half"]);
     assert_eq!(exit_code(&half), 2, "a part is missing: {}", half.text());
-    assert!(half.stdout.contains("these shards are missing or not complete: 1"), "{}", half.text());
+    assert!(half.stdout.contains("these shards are missing or incomplete: 1"), "{}", half.text());
     assert_eq!(exit_code(&squall.run(&["merge", "night"])), 254, "it is not a part");
 }
 
@@ -66,7 +66,7 @@ fn a_violation_comes_again_from_its_history_alone() {
     std::fs::copy(history, squall.folder().join("alone.jsonl")).expect("a copy");
     let again = squall.run(&["replay", "alone.jsonl", "--runs", "5", "--until-fail"]);
     assert_eq!(exit_code(&again), 1, "{}", again.text());
-    assert!(again.stdout.contains("the violation came in run "), "{}", again.text());
+    assert!(again.stdout.contains("reproduced the violation in run "), "{}", again.text());
     let plan = squall.run(&["replay", "alone.jsonl", "--print-plan"]);
     let plan: Value = serde_json::from_str(&plan.stdout).expect("a plan");
     assert_eq!(plan["system"]["quorum"]["r"], 1);
@@ -99,9 +99,9 @@ fn what_cannot_be_done_is_said_before_the_first_run() {
     let squall = Squall::new();
     for (words, said) in [
         (vec!["fuzz", "mysql"], "unknown system `mysql`"),
-        (vec!["fuzz", "--seed", "1", "--shard", "4/4"], "INDEX/COUNT from 0"),
+        (vec!["fuzz", "--seed", "1", "--shard", "4/4"], "INDEX/COUNT with INDEX starting at 0"),
         (vec!["fuzz", "raft", "--", "--nodes", "500"], "--nodes 500"),
-        (vec!["merge", "nowhere"], "there is no folder nowhere"),
+        (vec!["merge", "nowhere"], "the directory nowhere does not exist"),
         (vec!["replay", "nowhere.jsonl"], "nowhere.jsonl"),
     ] {
         let refused = squall.run(&words);

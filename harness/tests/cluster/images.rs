@@ -88,7 +88,7 @@ fn a_run_of_an_image_comes_again_with_the_same_bytes() {
     let log = fs::read_to_string(squall.latest().join("nodes/n1/log.txt")).expect("a log");
     assert!(log.contains("user 999 serves /data"), "{log}");
     let again = run(&squall, &["replay", "latest", "--exact"]);
-    assert!(again.stdout.contains("the same bytes again"), "{}", again.text());
+    assert!(again.stdout.contains("files are byte-identical to the recording"), "{}", again.text());
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn an_image_takes_the_place_of_a_program() {
     assert_eq!((&program["version"], &program["named"]), (&json!("store.tar"), &json!(true)));
     let other = run(&squall, &["run", "raft", "--program", "store.tar"]);
     assert_eq!(exit_code(&other), 254, "{}", other.text());
-    assert!(other.stderr.contains("does not run from an image"), "{}", other.text());
+    assert!(other.stderr.contains("cannot run from a container image"), "{}", other.text());
 }
 
 #[test]
@@ -137,10 +137,10 @@ fn an_image_takes_the_place_of_a_program() {
 fn a_mistake_about_an_image_is_named_before_anything_starts() {
     let Some(squall) = begin() else { return };
     for (fields, cause) in [
-        ("run = \"/store | cat\"", "no shell, which `|` in `run` needs"),
-        ("run = \"/sotre\"", "no program `/sotre`"),
-        ("data = [\"../x\"]", "is not a whole path"),
-        ("init = \"x\"", "`init` does not go with `image`"),
+        ("run = \"/store | cat\"", "`run` contains `|`, which needs a shell"),
+        ("run = \"/sotre\"", "does not contain the program `/sotre`"),
+        ("data = [\"../x\"]", "must be an absolute path"),
+        ("init = \"x\"", "`init` cannot be used with `image`"),
     ] {
         write(&squall, fields);
         let said = play(&squall, "none");

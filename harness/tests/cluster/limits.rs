@@ -97,7 +97,10 @@ fn limits_bite_and_heal_and_leave_no_group() {
         );
     }
     for probe in probes("cpu", "healed") {
-        assert!(probe["cpu"]["throttled"] == 0 || probe["reason"] == "its node is down", "{probe}");
+        assert!(
+            probe["cpu"]["throttled"] == 0 || probe["reason"] == "the target node is down",
+            "{probe}"
+        );
     }
     for probe in probes("memory", "probed") {
         assert!(probe["memory"]["oom_kills"].as_u64() > Some(0), "{probe}");
@@ -166,7 +169,7 @@ fn a_killed_controller_leaves_no_group_and_a_killed_keeper_only_until_the_next_r
     let told = examined
         .stdout
         .lines()
-        .filter(|line| line.starts_with("removed a control group that a killed run had left: "));
+        .filter(|line| line.starts_with("removed a cgroup left behind by a killed run: "));
     assert_eq!(told.filter(|line| line.contains(&third)).count(), 2, "{}", examined.text());
 }
 
@@ -184,15 +187,12 @@ fn what_the_machine_refuses_is_left_out_of_all_and_an_error_if_named() {
     };
     let (code, _, stderr) = covered("--faults cpu,kill");
     assert_eq!(code, Some(254), "{stderr}");
-    assert!(
-        stderr.contains("--faults cpu: cannot limit cpu by a control group: mkdir "),
-        "{stderr}"
-    );
+    assert!(stderr.contains("--faults cpu: cannot limit cpu with a cgroup: mkdir "), "{stderr}");
     assert!(!squall.folder().join("results/latest/history.jsonl").exists());
 
     let (code, stdout, stderr) = covered("--faults gentle --fault-every 300ms --fault-for 150ms");
     assert!(
-        stderr.contains("left out fault cpu: cannot limit cpu by a control group: mkdir "),
+        stderr.contains("skipping fault cpu: cannot limit cpu with a cgroup: mkdir "),
         "{stderr}"
     );
     assert!(matches!(code, Some(0 | 3)), "{stdout}{stderr}");
@@ -205,7 +205,7 @@ fn what_the_machine_refuses_is_left_out_of_all_and_an_error_if_named() {
     for text in [&stdout, &verdict, &again] {
         // Sentences for people break at the width of a terminal.
         let words: Vec<&str> = text.split_whitespace().collect();
-        let said = "not tested: cpu: cannot limit cpu by a control group: mkdir ";
+        let said = "not tested: cpu: cannot limit cpu with a cgroup: mkdir ";
         assert!(words.join(" ").contains(said), "{text}");
     }
     let left_out: BTreeMap<String, String> =
@@ -252,7 +252,7 @@ fn a_run_that_would_lose_every_fault_is_a_usage_error_and_never_a_pass() {
         assert_eq!(code, Some(254), "{stdout}{stderr}");
         assert!(
             stderr.contains("--faults disk: this machine supports none of these faults: ")
-                && stderr.contains("cannot mount Squall's disks"),
+                && stderr.contains("cannot mount the FUSE disks"),
             "{stderr}"
         );
         fs::remove_dir(squall.folder().join("covered")).expect("nothing is mounted out here");

@@ -128,7 +128,7 @@ fn a_fault_that_was_never_to_be_seen_proves_nothing() {
     assert_eq!(exit_code(&run), 3, "{}", run.text());
     assert!(
         run.stdout.contains("VACUOUS")
-            && run.stdout.contains("another fault has cut all of these links"),
+            && run.stdout.contains("another fault has already cut all of these links"),
         "{}",
         run.stdout
     );
@@ -155,7 +155,7 @@ fn bad_links_of_the_kernels_network_are_valid_and_say_what_made_them_so() {
     let run = run_on(&squall, "kernel", "quorum", faults);
     if exit_code(&run) == 254 {
         assert!(
-            run.stderr.contains("the network `kernel` cannot do this here ("),
+            run.stderr.contains("`--network kernel` cannot inject this fault on this machine ("),
             "{}",
             run.stderr
         );
@@ -171,7 +171,8 @@ fn bad_links_of_the_kernels_network_are_valid_and_say_what_made_them_so() {
     );
     is_valid(&squall, &run, &format!("network kernel ({by})"), faults);
     assert!(
-        run.stderr.contains("network kernel, links ") && run.stderr.contains(by),
+        run.stderr.contains("network back end: kernel, with link faults ")
+            && run.stderr.contains(by),
         "{}",
         run.stderr
     );
@@ -207,7 +208,7 @@ fn a_network_that_does_not_exist_is_refused_by_name() {
     let unknown = Squall::new().run(&["run", "--network", "netem"]);
     assert_eq!(exit_code(&unknown), 254, "{}", unknown.text());
     assert!(
-        unknown.stderr.contains("`netem` is not a network; write kernel or switch"),
+        unknown.stderr.contains("unknown network `netem`; use kernel or switch"),
         "{}",
         unknown.stderr
     );
@@ -236,11 +237,12 @@ fn all_means_links_too_but_where_nothing_can_make_them_bad_and_never_a_forgery()
         assert!(!said.contains("delay"), "{said}");
     }
     for (options, why) in [
-        (&["--lb"][..], "`balancer`: links can then only be cut, not degraded"),
-        (&["--overlay", "vxlan"], "`overlay`: links can then only be cut, not degraded"),
+        (&["--lb"][..], "with `balancer`, links can only be cut, not degraded"),
+        (&["--overlay", "vxlan"], "with `overlay`, links can only be cut, not degraded"),
         (
             &["--topology", "3x2", "--network", "kernel"],
-            "`topology`: links can then only be cut, not degraded, on the network `kernel`; use `--network switch`",
+            "with `topology`, links can only be cut, not degraded, on `--network kernel`; use \
+             `--network switch`",
         ),
     ] {
         let (kinds, said) = plan_with(options);

@@ -229,7 +229,7 @@ fn a_fault_ends_whatever_ends_the_run() {
     let other = *cluster.ports.iter().find(|port| **port != down).expect("one is up");
     Cluster { shared: Arc::clone(&cluster.shared), ports: vec![other] }.describe(&squall, OUTAGE);
     let next = finish(start(&squall, &["--time", "2s", "--faults", "none"]));
-    assert!(next.stderr.contains("has left open: `outage` of 127.0.0.1:"), "{}", next.text());
+    assert!(next.stderr.contains("left faults active: `outage` of 127.0.0.1:"), "{}", next.text());
     assert_eq!((exit_code(&next), cluster.n_down()), (0, 0), "{}", next.text());
 }
 
@@ -238,12 +238,16 @@ fn what_cannot_be_done_to_such_a_cluster_is_said_before_the_run() {
     let (cluster, squall) = begin(false);
     let kill = finish(start(&squall, &["--faults", "kill"]));
     assert_eq!(exit_code(&kill), 254);
-    assert!(kill.stderr.contains("need a sandbox"), "{}", kill.text());
+    assert!(
+        kill.stderr.contains("only on nodes that Squall starts in its sandbox"),
+        "{}",
+        kill.text()
+    );
     let silent = Cluster { shared: Arc::clone(&cluster.shared), ports: vec![cluster.ports[0], 9] };
     silent.describe(&squall, "");
     let run = finish(start(&squall, &["--time", "2s"]));
     assert_eq!(exit_code(&run), 255);
-    assert!(run.stdout.contains("127.0.0.1:9 does not answer"), "{}", run.text());
+    assert!(run.stdout.contains("127.0.0.1:9 does not respond"), "{}", run.text());
 }
 
 #[test]

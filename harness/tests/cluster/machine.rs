@@ -93,5 +93,5 @@ fn a_deadline_that_cannot_be_moved_is_reported() {
     let Some(squall) = sandbox_or_skip() else { return };
     describe(&squall, &format!("{STORE} waits=timer"), "");
     let said = run_changed(&squall, CLOCK, 0, jump(3_600_000, false));
-    assert!(said.contains("do not move the wall-clock deadlines of timerfd_settime"), "{said}");
+    assert!(said.contains("do not shift the wall-clock deadlines of timerfd_settime"), "{said}");
 }

@@ -115,7 +115,7 @@ fn a_trial_counts_an_addition_twice_only_if_it_was_sent_twice() {
         fs::write(squall.folder().join("db.toml"), file).expect("a file");
         let words =
             ["run", "db.toml", "--nodes=1", "--workload=counter", "--faults=none", "--time=2s"];
-        squall.run(&words).text().contains("a trial before the load failed")
+        squall.run(&words).text().contains("the smoke test before the workload failed")
     };
     assert!(!trial_fails("unknown 1"));
     assert!(trial_fails("ok 2"));

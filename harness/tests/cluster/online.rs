@@ -36,7 +36,11 @@ fn stops_at_the_first_violation_and_leaves_what_a_person_needs() {
     let has_held = began.elapsed() >= Duration::from_secs(600);
     assert!(!has_held, "without a terminal there is no hold: {}", run.text());
     assert_eq!(exit_code(&run), 1, "{}", run.text());
-    assert!(run.stdout.contains("stopped at the first violation seen online"), "{}", run.stdout);
+    assert!(
+        run.stdout.contains("stopped at the first violation, which the online checker detected"),
+        "{}",
+        run.stdout
+    );
     let folder = squall.latest();
     assert!(folder.join("witness.txt").exists());
     let history = fs::read_to_string(folder.join("history.jsonl")).expect("the run left a history");
@@ -92,11 +96,13 @@ fn a_trace_rule_that_is_broken_stops_the_run_and_the_judge_confirms_it() {
     let run = squall.run(&[&SNAPSHOTS[..], &more].concat());
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     assert!(
-        run.stdout.contains("stopped at the first violation seen online, of trace T"),
+        run.stdout.contains(
+            "stopped at the first violation, which the online checker detected (rule: trace T"
+        ),
         "{}",
         run.stdout
     );
-    assert!(run.stderr.contains("; seen online "), "{}", run.text());
+    assert!(run.stderr.contains(" ms after the last event involved)"), "{}", run.text());
     let folder = squall.latest();
     let history = fs::read_to_string(folder.join("history.jsonl")).expect("the run left a history");
     let events =
@@ -142,7 +148,7 @@ fn a_valid_raft_run_that_is_watched_stays_valid() {
     let log = fs::read_to_string(folder.join("squall.log")).expect("the run has a log");
     let asked = log
         .lines()
-        .find(|line| line.contains("trace rules checked online"))
+        .find(|line| line.contains("finished checking the node traces online"))
         .expect("the watch ended");
     assert!(!asked.contains("events=0"), "{asked}");
 }
@@ -189,7 +195,7 @@ fn holds_the_nodes_for_a_person_at_a_terminal_who_can_enter_each_of_them() {
         return;
     }
     let (mut child, screen) = on_a_terminal(&squall, &[&BROKEN[..], &["--hold", "10m"]].concat());
-    squall.wait_for("the commands", || text(&screen).contains("press ctrl-C"));
+    squall.wait_for("the commands", || text(&screen).contains("press Ctrl-C"));
     let shown = text(&screen);
     for node in NODES {
         let command = shown

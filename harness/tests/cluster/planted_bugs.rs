@@ -66,9 +66,9 @@ fn finds_bugs_of_the_log_by_what_a_disk_without_power_has_left() {
 fn a_bug_of_another_store_or_of_none_is_a_usage_error() {
     let Some(squall) = sandbox_or_skip() else { return };
     for (args, word) in [
-        (["run", "quorum", "--bug", "R04"], "another store"),
+        (["run", "quorum", "--bug", "R04"], "a different built-in store"),
         (["run", "raft", "--bug", "R99"], "R99"),
-        (["run", "etcd", "--bug", "R04"], "not a setting of etcd"),
+        (["run", "etcd", "--bug", "R04"], "does not apply to etcd"),
     ] {
         let run = squall.run(&args);
         assert_eq!(exit_code(&run), 254, "{}", run.text());

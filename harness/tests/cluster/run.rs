@@ -49,7 +49,7 @@ fn a_strict_quorum_under_every_fault_is_valid_and_judged_alike_again() {
         .expect("the trace can be changed");
     let lied = squall.run(&["check", "latest"]);
     assert_eq!(
-        (exit_code(&lied), lied.stdout.contains("stands for two values")),
+        (exit_code(&lied), lied.stdout.contains("has two different values")),
         (1, true),
         "{}",
         lied.text()

@@ -42,13 +42,13 @@ fn a_raft_cluster_grows_by_nodes_that_were_never_there_and_lets_them_go() {
     assert_eq!((joined(0), joined(1)), (json!(["n4", "n5"]), json!(["n4"])));
     let grown = said(&stages, 0, "probed");
     assert!(
-        grown.contains("n4, which was never there before, votes and serves")
-            && grown.contains("n5, which was"),
+        grown.contains("n4 joined for the first time, and is now a voter and serves")
+            && grown.contains("n5 joined for the first time"),
         "{grown}"
     );
     assert!(
         said(&stages, 1, "probed")
-            .contains("n4, which came back with what it had, votes and serves")
+            .contains("n4 rejoined with its old data, and is now a voter and serves")
     );
     for id in [0, 1] {
         let healed = stage(&stages, id, "healed");
@@ -112,7 +112,8 @@ fn a_raft_member_is_replaced_by_a_node_with_nothing_and_comes_back() {
     let state = stage(&stages, 0, "applied")["resolved"]["resolved"]["state"].clone();
     assert_eq!(state, json!({"down": ["n2"], "removed": ["n2"], "joined": ["n4"]}));
     assert!(
-        said(&stages, 0, "probed").contains("n4, which was never there before, votes and serves")
+        said(&stages, 0, "probed")
+            .contains("n4 joined for the first time, and is now a voter and serves")
     );
     assert!(voted_together(&squall, "n4", &["n1", "n3", "n4"]), "in its place, and not beside it");
     assert_eq!(stage(&stages, 0, "healed")["probe"]["ok"], true);
@@ -132,7 +133,7 @@ fn a_system_without_changes_of_members_is_refused_what_needs_them() {
     }
     let refused = squall.run(&["plan", "quorum", "--faults", "kill", "--spares", "2"]);
     assert!(
-        refused.stderr.contains("`spares` is 2: quorum cannot add new nodes"),
+        refused.stderr.contains("`spares` is 2, but quorum cannot add new nodes"),
         "{}",
         refused.text()
     );
@@ -186,6 +187,6 @@ fn a_leader_that_was_to_secede_removes_nobody_and_leads_again() {
     let leader = leader.as_str().expect("a node");
     let healed = stage(&stages, 0, "healed");
     let request = healed["probe"]["request"].as_str().unwrap_or_default();
-    assert!(request.starts_with(leader) && request.ends_with("it leads again"), "{healed}");
+    assert!(request.starts_with(leader) && request.ends_with("it is the leader again"), "{healed}");
     assert!(!voted_together(&squall, leader, &[leader]), "it decided alone");
 }

@@ -168,16 +168,16 @@ fn a_plan_is_a_table_that_can_be_written_by_hand() {
 fn rubbish_is_refused_in_a_sentence() {
     let Some(squall) = sandbox_or_skip() else { return };
     for (args, words) in [
-        (vec!["--topology", "3x"], "`3x` is not a topology"),
-        (vec!["--topology", "0x2"], "write at least 1 everywhere"),
-        (vec!["--topology", "20x20"], "a cluster has 1 to 100"),
+        (vec!["--topology", "3x"], "`3x` is not a valid topology"),
+        (vec!["--topology", "0x2"], "every number must be at least 1"),
+        (vec!["--topology", "20x20"], "a cluster must have 1 to 100"),
         (vec!["--topology", "3x2", "--nodes", "5"], "the topology has 6 nodes"),
         (vec!["--topology", "3x2", "--cidr", "10.0.0.0/29"], "is too small"),
         (vec!["--topology", "3x2", "--spines", "0"], "`spines` is 0"),
         (vec!["--topology", "3x2", "--latency", "racks=5"], "is not a time"),
         (
             vec!["--topology", "3x2", "--latency", "racks=5ms", "--network", "kernel"],
-            "cannot delay packets between domains",
+            "cannot add latency between failure domains",
         ),
         (
             vec!["--topology", "3x2", "--latency", "zones=5ms"],
@@ -190,7 +190,7 @@ fn rubbish_is_refused_in_a_sentence() {
         (vec!["--placement", "rack"], "--topology 3x2"),
         (
             vec!["raft", "--topology", "3x1", "--placement", "rack"],
-            "--placement is not a setting of raft",
+            "--placement does not apply to raft",
         ),
     ] {
         let args: Vec<&str> = ["run"].into_iter().chain(args).collect();

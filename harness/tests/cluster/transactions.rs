@@ -154,7 +154,7 @@ fn transactions_of_the_raft_store_are_serial_under_faults() {
 #[ignore = "slow: runs a real cluster"]
 fn money_and_the_order_of_writes_are_judged_without_a_flag() {
     for (workload, kept) in [
-        ("bank", "the bank kept its total"),
+        ("bank", "the bank kept a constant total"),
         ("long-fork", "strictly serializable (strong-ser) holds"),
     ] {
         let Some(squall) = sandbox_or_skip() else { return };
@@ -252,10 +252,10 @@ fn a_store_without_transactions_says_so_in_one_sentence() {
     let Some(squall) = sandbox_or_skip() else { return };
     let quorum = squall.run(&["run", "quorum", "--workload", "bank"]);
     assert_eq!(exit_code(&quorum), 254, "{}", quorum.text());
-    assert!(quorum.stderr.contains("`quorum` has none"), "{}", quorum.text());
+    assert!(quorum.stderr.contains("`quorum` does not support transactions"), "{}", quorum.text());
     let written = squall.run(&["init", "http"]);
     assert_eq!(exit_code(&written), 0, "{}", written.text());
     let http = squall.run(&["run", "http.toml", "--workload", "list-append"]);
     assert_eq!(exit_code(&http), 254, "{}", http.text());
-    assert!(http.stderr.contains("name a `client` program"), "{}", http.text());
+    assert!(http.stderr.contains("set `client` to a client program"), "{}", http.text());
 }

@@ -242,8 +242,8 @@ fn a_packet_cannot_be_waited_for_on_the_kernels_network() {
     fs::write(&path, plan.to_string()).expect("a plan");
     let run = squall.run(&["run", "--plan", &path.display().to_string()]);
     assert_eq!(exit_code(&run), 254, "{}", run.text());
-    let why =
-        "`before-packet`: only the network `switch` holds packets; leave out `network` to use it";
+    let why = "`before-packet`: this trigger needs the network back end `switch`; remove `network` \
+               from the plan to select it automatically";
     assert!(run.stderr.contains(why), "{}", run.stderr);
 }
 
@@ -285,7 +285,7 @@ fn the_node_with_the_newest_log_is_found_and_a_candidate_only_while_there_is_one
     let hit = |id: u64| stage(&stages, id, "applied")["resolved"]["resolved"]["nodes"][0].clone();
     assert_eq!(hit(1), "n1", "who is cut off asks to be elected");
     assert_ne!(hit(2), "n1", "whose log is behind");
-    assert_eq!(stage(&stages, 3, "skipped")["reason"], "no node is a candidate");
+    assert_eq!(stage(&stages, 3, "skipped")["reason"], "no node is an election candidate");
 }
 
 #[test]
@@ -358,7 +358,7 @@ fn a_count_of_operations_is_waited_for_as_well_as_can_be() {
     assert!(ended_before >= 400, "{ended_before}");
     assert_eq!(
         stage(&stages, 1, "skipped")["reason"],
-        "it waited for append number 1000000, which did not come"
+        "the fault's trigger (append number 1000000) did not occur in time"
     );
 }
 

@@ -25,7 +25,7 @@ fn the_first_two_commands_of_a_newcomer_find_a_bug() {
     let run = squall.run(&["run", "--seed", "4", "--time", "8s", "--faults", "partition"]);
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     assert!(squall.latest().join("report.html").is_file());
-    assert!(run.stderr.contains("are not examined yet"), "{}", run.text());
+    assert!(run.stderr.contains("have not passed the self-test yet"), "{}", run.text());
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn a_client_that_calls_a_time_out_a_failure_is_found_and_the_right_one_is_not() 
     spoil(squall.folder(), "{\"unknown\": repr(error)}", "{\"failed\": repr(error)}");
     let wrong = squall.run(&["doctor", "python.toml"]);
     assert_eq!(exit_code(&wrong), 1, "{}", wrong.text());
-    assert!(wrong.stdout.contains("holds the value"), "{}", wrong.text());
+    assert!(wrong.stdout.contains("stored the value"), "{}", wrong.text());
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn a_mistake_in_the_file_or_the_client_is_named_at_once() {
     spoil(squall.folder(), "for line in", "print(\"hello\", flush=True)\nfor line in");
     let talks = squall.run(&["run", "python.toml", "--seed", "4"]);
     assert_eq!(exit_code(&talks), 255, "{}", talks.text());
-    assert!(talks.stdout.contains("Logs go to standard error"), "{}", talks.text());
+    assert!(talks.stdout.contains("write logs to standard error"), "{}", talks.text());
 }
 
 /// Queues and locks in the memory of each node. So a lock is held twice where two nodes are asked.
@@ -141,7 +141,7 @@ fn queues_and_locks_are_judged_by_what_the_cluster_file_promises() {
     };
     let queue = run("one.toml", "queue");
     assert_eq!(exit_code(&queue), 0, "{}", queue.text());
-    assert!(queue.stdout.contains("judged as ordered-queue"), "{}", queue.text());
+    assert!(queue.stdout.contains("checked as ordered-queue"), "{}", queue.text());
     let lock = run("one.toml", "lock");
     assert_eq!(exit_code(&lock), 0, "{}", lock.text());
     let shared = run("each.toml", "lock");
@@ -229,7 +229,7 @@ fn transactions_over_several_nodes_are_whole_while_coordinators_are_killed() {
     let words = ["run", "two-phase.toml", "--workload", "bank", "--seed", "5", "--time", "10s"];
     let run = squall.run(&[&words[..], &["--faults", "kill"]].concat());
     assert_ne!(exit_code(&run), 1, "{}", run.text());
-    assert!(run.stdout.contains("the bank kept its total"), "{}", run.text());
+    assert!(run.stdout.contains("the bank kept a constant total"), "{}", run.text());
 }
 
 /// Who goes on after a failed fsync leaves a hole in the log, and cannot start after a power failure.
@@ -307,7 +307,7 @@ fn a_certificate_expires_and_is_renewed() {
     let run = squall.run(&[&words[..], &["--time", "9s"]].concat());
     assert_eq!(exit_code(&run), 0, "{}", run.text());
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
-    for said in ["its certificate has expired", "its certificate is valid"] {
+    for said in ["the node's certificate has expired", "the node's certificate is valid"] {
         assert!(history.contains(said), "{said}: {}", run.text());
     }
     assert!(history.contains("certificate verify failed"), "clients notice it: {}", run.text());

@@ -81,7 +81,10 @@ fn the_report_can_be_walked_by_keyboard_and_by_links() {
         assert_eq!(browser.ask(wide), 0, "{width} px");
         let first = browser.ask("document.querySelector('h1').innerText");
         let first = first.as_str().expect("a heading has text");
-        assert!(first.contains("INVALID") && first.contains("Client 2 read the older"), "{first}");
+        assert!(
+            first.contains("INVALID") && first.contains("Client 2 read the stale value"),
+            "{first}"
+        );
     }
     let whole = browser.ask("range.textContent");
     browser.press("v");
@@ -149,7 +152,7 @@ fn a_report_stands_without_its_operations_without_scripts_and_on_paper() {
     browser.load(&damaged, WIDTHS[0], "light");
     browser.wait_for("document.documentElement.dataset.damaged ?? null");
     let said = browser.ask("said.textContent");
-    assert!(said.as_str().is_some_and(|said| said.contains("are damaged")), "{said}");
+    assert!(said.as_str().is_some_and(|said| said.contains("are corrupt")), "{said}");
     assert_eq!(browser.ask(SHOWN), "none,block", "the still picture stays");
 
     browser.load(&page, WIDTHS[0], "light");
