@@ -1,8 +1,8 @@
 //! The default output of `squall run`: the most important lines that fit on one screen.
 
 /// The most lines that `squall run` prints to stdout without `--verbose`. The seed, the expected
-/// duration and the progress go to stderr, and bring the total to 20.
-pub(super) const LINES_MAX: usize = 16;
+/// duration and the progress go to stderr, and take up to five more.
+pub(super) const LINES_MAX: usize = 15;
 
 const OMITTED: &str = "  … more in report.txt, or with `--verbose`\n";
 

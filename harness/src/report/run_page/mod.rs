@@ -28,7 +28,7 @@ use crate::systems::program::Program;
 const SCRIPT: &str = include_str!("../assets/axis.js");
 
 /// SHA-256 of [`SCRIPT`], base64. A test compares; it also says the right one.
-const SCRIPT_HASH: &str = "KusqN2iuh96zz9jaETkJkQYCXvjAxv4xNkjAVjiqmyM=";
+const SCRIPT_HASH: &str = "6I/ko2XJIQ5ZZ9L9qWZ6KCruC0hNNKjEeIWNmdEXyZs=";
 
 /// Most files that the page names as damaged by a power failure.
 const LOST_FILES_MAX: usize = 5;
@@ -67,7 +67,7 @@ pub(crate) fn page(report: &Report, of: &Material<'_>) -> Page {
         main {
             (head(report, of, &summary))
             nav {
-                @for (_, id, _) in &sections { a href=(format!("#{id}")) { (capital(id)) } }
+                @for (_, id, _) in &sections { a href=(format!("#{id}")) { (nav_label(id)) } }
                 (pill(summary.verdict))
             }
             @for (title, id, body) in &sections { section id=(id) { h2 { (title) } (body) } }
@@ -86,8 +86,14 @@ fn when_title(summary: &Summary<'_>) -> &'static str {
     if summary.broken.is_empty() { "Timeline" } else { "Timeline of the violation" }
 }
 
-fn capital(word: &str) -> String {
-    word[..1].to_uppercase() + &word[1..]
+/// The text of the link to a section. Section ids are released addresses and keep their names.
+fn nav_label(id: &str) -> String {
+    match id {
+        "why" => "Evidence".to_owned(),
+        "when" => "Timeline".to_owned(),
+        "everything" => "Files".to_owned(),
+        _ => id[..1].to_uppercase() + &id[1..],
+    }
 }
 
 /// The sign and the token of a verdict: never the colour alone.
