@@ -357,6 +357,6 @@ fn the_probe_is_not_fooled() {
             "{link_down:?}"
         );
         let error = prober.prove(&Cuts::from([("n1".into(), "n9".into())]), bound).unwrap_err();
-        assert_eq!(error.to_string(), "no node is called `n9`");
+        assert_eq!(error.to_string(), "unknown node `n9`");
     });
 }

@@ -326,7 +326,10 @@ fn says_which_end_is_unknown_and_changes_nothing() {
     switched("says_which_end_is_unknown_and_changes_nothing", 2, |star, switch| {
         let wanted = on(&[("n1", "n2"), ("n1", "n9")], &Quality::cut());
         let error = switch.apply(&wanted).unwrap_err();
-        assert_eq!(error.to_string(), "the switch has no end called `n9`; it has n1, n2, clients");
+        assert_eq!(
+            error.to_string(),
+            "the switch has no endpoint named `n9`; its endpoints are n1, n2, clients"
+        );
         let pair = Pair::new("n1", "n2");
         let seen = Meter::open(&star.targets).unwrap().measure([pair.clone()], FLOW).unwrap();
         assert_eq!(seen[&pair].lost(), 0);

@@ -293,7 +293,7 @@ mod tests {
         let reply = Reply { kind: KIND_ERROR, flags: ACK_HAS_ATTRIBUTES, sequence: 1, body };
         assert_eq!(
             refusal("add it", &reply).unwrap_err().to_string(),
-            "kernel refused to add it: Invalid argument (os error 22) (bad ego)"
+            "the kernel refused to add it: Invalid argument (os error 22) (bad ego)"
         );
     }
 }

@@ -134,7 +134,7 @@ fn a_table_that_makes_no_sense_is_refused_by_the_word_at_fault() {
         assert!(read(&table).is_ok(), "{table}");
     }
     check(&racks(r#"{"name":"a","nodes":[]}"#), "rack `a` has no `nodes`");
-    check(&racks(r#"{"name":"a","nodes":["n1","n1"]}"#), "node `n1` is given twice");
+    check(&racks(r#"{"name":"a","nodes":["n1","n1"]}"#), "node `n1` is listed twice");
     check(
         &racks(r#"{"name":"a","nodes":["n1"]},{"name":"a","nodes":["n2"]}"#),
         "two racks are named `a`",
@@ -150,7 +150,7 @@ fn a_table_that_makes_no_sense_is_refused_by_the_word_at_fault() {
         &racks(r#"{"name":"a b","nodes":["n1"]}"#),
         "`a b` is not a valid name for a failure domain",
     );
-    check(&racks(r#"{"name":"clients","nodes":["n1"]}"#), "not `clients`");
+    check(&racks(r#"{"name":"clients","nodes":["n1"]}"#), "`clients` is reserved");
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn networks_are_read_and_rubbish_is_refused() {
         ("10.77.0.0/016", "is not a valid network"),
         ("10.77.0.0/33", "must be between /8 and /30"),
         ("10.77.0.0/7", "must be between /8 and /30"),
-        ("10.77.0.1/16", "write 10.77.0.0/16"),
+        ("10.77.0.1/16", "use 10.77.0.0/16"),
         ("127.0.0.0/8", "is not a private network"),
         ("224.0.0.0/8", "is not a private network"),
         ("0.0.0.0/8", "is not a private network"),

@@ -211,7 +211,7 @@ fn sees_what_a_power_cut_took_and_what_it_kept() {
         for (stamp, cut) in [(1, Cut::Clean), (2, Cut::Torn(5)), (3, Cut::Clean)] {
             let left = probe(machine, stamp).leave().unwrap();
             let report = left.cut_power(cut, false).unwrap();
-            assert!(report.ok && report.said.starts_with("synced bytes are there"), "{report:?}");
+            assert!(report.ok && report.said.starts_with("synced bytes are intact"), "{report:?}");
             machine.cut_power(Cut::Clean);
         }
     });
@@ -223,7 +223,7 @@ fn a_power_cut_of_a_disk_that_lied_is_seen_as_one_that_took_synced_bytes() {
         probe(machine, 1).prepare().unwrap();
         machine.disk.set_trouble(Trouble { sync: Some(SyncTrouble::Lies), ..Trouble::default() });
         let report = probe(machine, 2).leave().unwrap().cut_power(Cut::Clean, true).unwrap();
-        assert!(report.ok && report.said.starts_with("synced bytes are gone"), "{report:?}");
+        assert!(report.ok && report.said.starts_with("synced bytes are lost"), "{report:?}");
         machine.cut_power(Cut::Clean);
         // And it is no proof where the disk was said to be honest.
         let left = probe(machine, 3).leave().unwrap();

@@ -208,7 +208,7 @@ fn options_that_do_not_fit_are_refused_with_one_line() {
         (&["--n", "4"][..], "error: --n 4 is not between 1 and the number of members, 3"),
         (&["--r", "4"], "error: --r 4 is not between 1 and --n 3"),
         (&["--w", "0"], "error: --w 0 is not between 1 and --n 3"),
-        (&["--vnodes", "0"], "error: --vnodes 0 leaves no place on the ring; give at least 1"),
+        (&["--vnodes", "0"], "error: --vnodes is 0; it must be at least 1"),
         (&["--peer", "n1=127.0.0.1:1"], "error: member `n1` is given twice"),
     ] {
         let (code, line) = Cluster::new(3, options).start_and_end(0);
@@ -263,7 +263,7 @@ fn a_disk_that_fails_ends_the_node_with_one_line() {
     });
     assert_eq!(put.0, 255);
     assert!(
-        put.1.contains("the log cannot be made durable") && put.1.contains("No space left"),
+        put.1.contains("cannot write or fsync its log") && put.1.contains("No space left"),
         "{}",
         put.1
     );
@@ -275,10 +275,7 @@ fn a_trace_that_cannot_be_written_ends_the_node() {
     symlink("/dev/full", cluster.trace(0)).unwrap();
     let (code, line) = cluster.start_and_end(0);
     assert_eq!(code, 255);
-    assert!(
-        line.contains("the trace cannot be written") && line.contains("No space left"),
-        "{line}"
-    );
+    assert!(line.contains("cannot write its trace") && line.contains("No space left"), "{line}");
 }
 
 #[test]

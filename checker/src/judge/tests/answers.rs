@@ -171,7 +171,7 @@ fn naming_the_model_never_gives_less() {
         &edn(&[add("2", "2"), add("3", "5"), add("3", "5")]),
         "--model counter",
         Invalid,
-        "twice",
+        "the same value to two additions",
     );
     check(&edn(&[read("4")]), "--model counter --init 4", Valid, "");
     check(&edn(&[read("4"), read("5")]), "--model counter --init 4", Invalid, "");
@@ -189,7 +189,7 @@ fn a_number_that_equals_its_step_counts_where_others_are_results() {
     let of = |numbers: [&'static str; 3]| {
         edn(&[add(numbers[0]), add(numbers[1]), add(numbers[2]), (1, "read", "nil", "ok", "3")])
     };
-    check(&of(["1", "1", "3"]), "--model counter", Invalid, "twice");
+    check(&of(["1", "1", "3"]), "--model counter", Invalid, "the same value to two additions");
     for right in [["1", "2", "3"], ["0", "1", "2"], ["1", "1", "1"]] {
         check(&of(right), "--model counter", Valid, "");
     }

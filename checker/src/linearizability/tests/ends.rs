@@ -35,7 +35,7 @@ fn check_says_where(reason: &str, begin: &str) {
         " between ",
         " operations were concurrent and ",
         " with an unknown outcome were pending; ",
-        " is linearizable",
+        " are linearizable",
     ] {
         assert!(reason.contains(part), "{part:?} is missing: {reason}");
     }
