@@ -126,7 +126,8 @@ fn list() -> String {
 }
 
 fn unknown(named: &Path) -> anyhow::Error {
-    let message = format!("`{}` is neither a built-in demo nor a directory", named.display());
+    let message =
+        format!("unknown demo `{}`: it is neither built in nor a directory", named.display());
     let names = DEMOS.iter().map(|(name, _)| *name);
     usage(typo::suggested(&message, names), "run `squall demo` to list the demos")
 }

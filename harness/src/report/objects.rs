@@ -99,8 +99,8 @@ impl Objects {
         format!("squall check {named}{option}")
     }
 
-    /// `judged as cas-register: 78 objects by zones, 1 by frontier`; nothing if there was nothing
-    /// to judge.
+    /// `checked as cas-register: 78 objects (algorithm: zones), 1 (algorithm: frontier)`; nothing if
+    /// there was nothing to check.
     pub(super) fn line(&self) -> Option<String> {
         let mut shares: Vec<(&str, usize)> =
             self.algorithms.iter().map(|(name, number)| (*name, *number)).collect();
@@ -109,9 +109,10 @@ impl Objects {
         if self.n_objects == 0 {
             return Some(format!("checked with {}", first.0));
         }
-        let rest =
-            rest.iter().map(|(name, number)| format!(", {} with {name}", count(*number as u64)));
-        let first = format!("{} with {}", plural(first.1 as u64, "object"), first.0);
+        let rest = rest
+            .iter()
+            .map(|(name, number)| format!(", {} (algorithm: {name})", count(*number as u64)));
+        let first = format!("{} (algorithm: {})", plural(first.1 as u64, "object"), first.0);
         Some(format!("checked as {}: {first}{}", self.model, rest.collect::<String>()))
     }
 }

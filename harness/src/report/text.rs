@@ -24,6 +24,8 @@ const WITNESS_LINES_MAX: usize = 24;
 
 /// Longest last line of a finding's evidence on a terminal, in characters.
 const LAST_LINE_CHARS: usize = 4_000;
+/// A finding's message often ends with its conclusion, so it gets more room than other lines.
+const MESSAGE_CHARS: usize = 320;
 
 /// What was run, how it went, and the verdict.
 pub(super) fn verdict(report: &Report, witness_at: &WitnessAt, limits: &Limits) -> String {
@@ -212,7 +214,7 @@ fn style_of(verdict: Verdict) -> Style {
 /// A finding in one line. Safety is what everybody takes `invalid` for; the other classes are
 /// named.
 fn sentence(finding: &RuleFinding, limits: &Limits) -> String {
-    let message = visible(&finding.message, limits.line_chars);
+    let message = visible(&finding.message, limits.line_chars.max(MESSAGE_CHARS));
     match finding.class {
         None | Some(Class::Safety) => message,
         Some(class) => format!("{}: {message}", class.word()),
