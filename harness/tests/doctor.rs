@@ -106,7 +106,9 @@ fn examines_this_machine_and_leaves_nothing_behind() {
             finding.works || !finding.detail.is_empty(),
             "a refusal without a reason: {finding:?}"
         );
-        assert!(!finding.detail.contains("no answer"), "{finding:?}");
+        for silence in ["no result", "no output"] {
+            assert!(!finding.detail.contains(silence), "{finding:?}");
+        }
     }
     let text = render(&report);
     assert!(text.lines().count() >= names.len() && !text.contains('\u{1b}'), "{text}");
@@ -191,7 +193,7 @@ fn a_refusal_after_unshare_is_found_by_the_mount() {
     let report =
         report_of(&mut own_program(&["__report", "without-mount"])).expect("runs as a plain child");
     let finding = refused(&report, Feature::UserNamespace);
-    assert_eq!(finding.detail, "make mounts private: Operation not permitted (EPERM)");
+    assert_eq!(finding.detail, "cannot make mounts private: Operation not permitted (EPERM)");
     assert_eq!(report.missing, ["user-namespace or plain-namespaces"]);
 }
 
@@ -203,7 +205,7 @@ fn names_what_covers_proc() {
         return;
     };
     let finding = refused(&report, Feature::PidNamespace);
-    assert_eq!(finding.detail, "mount proc: Operation not permitted (EPERM)");
+    assert_eq!(finding.detail, "cannot mount /proc: Operation not permitted (EPERM)");
     if report.host.container.is_none() {
         assert!(
             commands(finding)
@@ -228,7 +230,7 @@ fn an_ordinary_user_is_told_how_to_open_the_devices() {
     assert_eq!(report.host.euid, 65534);
     for (mechanism, device) in [(Feature::Tun, "/dev/net/tun"), (Feature::Fuse, "/dev/fuse")] {
         let finding = report.finding(mechanism).unwrap();
-        let refused = finding.detail == format!("open {device}: Permission denied (EACCES)");
+        let refused = finding.detail == format!("cannot open {device}: Permission denied (EACCES)");
         if refused && report.host.container.is_none() {
             assert_eq!(commands(finding), [format!("sudo chmod 0666 {device}")]);
         }

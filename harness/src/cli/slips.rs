@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn a_time_without_a_unit_is_said_in_seconds() {
         let note = without_unit(&words("squall fuzz --budget 6")).unwrap();
-        assert!(note.starts_with("`--budget 6` has no unit, and is read as 6 seconds"), "{note}");
+        assert!(note.starts_with("`--budget 6` has no unit and is read as 6 seconds"), "{note}");
         for slip in ["squall run --time=90", "squall shrink x --budget 5"] {
             assert!(without_unit(&words(slip)).is_some(), "{slip}");
         }

@@ -359,7 +359,7 @@ mod tests {
         for failure in failures(run_all(&options)) {
             assert_eq!(
                 (failure.stage, failure.step.as_str()),
-                (Stage::NoAnswer, "start /nonexistent/squall")
+                (Stage::NoAnswer, "cannot start /nonexistent/squall")
             );
         }
     }

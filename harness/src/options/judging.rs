@@ -275,8 +275,8 @@ mod tests {
     fn a_budget_that_cannot_be_says_what_is_wrong() {
         for (text, word) in [
             ("", "is neither a time nor a size"),
-            ("2GiB,1GiB", "repeats"),
-            ("1s,2s", "repeats"),
+            ("2GiB,1GiB", "sets the same limit a second time"),
+            ("1s,2s", "sets the same limit a second time"),
             ("2TB", "is not a size"),
             ("GiB", "is not a size"),
             ("-1GiB", "is not a size"),

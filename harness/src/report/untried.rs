@@ -127,7 +127,7 @@ mod tests {
             "squall run '/srv/db files/db.toml' --workload list-append --faults power"
         );
         let (what, command) = said(&plan("bank", &["torn"], &client), true).unwrap();
-        assert_eq!(what, "partitions, killed nodes");
+        assert_eq!(what, "partitions, node crashes");
         assert!(command.ends_with("db.toml' --faults partition,kill"), "{command}");
     }
 

@@ -80,7 +80,7 @@ fn the_watches_of_a_report_of_etcds_tests_are_judged() {
         (2..6).map(|revision| event("a", &revision.to_string(), revision)).collect();
     let right = judged(&squall, &watch(&events));
     assert_eq!(exit_code(&right), 0, "{}", right.text());
-    assert!(right.stdout.contains("4 events in 1 opening"), "{}", right.text());
+    assert!(right.stdout.contains("4 events in 1 subscription"), "{}", right.text());
     assert!(right.stderr.contains("the operations of 1 client"), "{}", right.text());
 
     let lost = judged(&squall, &watch(&[events[0].clone(), events[1].clone(), events[3].clone()]));
@@ -89,7 +89,7 @@ fn the_watches_of_a_report_of_etcds_tests_are_judged() {
 
     let back = judged(&squall, &watch(&[events[0].clone(), events[2].clone(), events[1].clone()]));
     assert_eq!(exit_code(&back), 1, "{}", back.text());
-    assert!(back.stdout.contains("went back in time"), "{}", back.text());
+    assert!(back.stdout.contains("delivered revisions out of order"), "{}", back.text());
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn feeds_survive_the_binary_form_of_a_history() {
     for path in [path, binary.to_str().expect("a name")] {
         let judged = squall.run(&["check", path]);
         assert_eq!(exit_code(&judged), 1, "{}", judged.text());
-        assert!(judged.stdout.contains("twice within one opening"), "{}", judged.text());
+        assert!(judged.stdout.contains("twice within one subscription"), "{}", judged.text());
         assert!(!judged.stderr.contains("ignored"), "{}", judged.text());
     }
 }
@@ -154,9 +154,9 @@ fn a_proof_leaves_open_what_it_does_not_cover() {
 {"time":31,"type":"ok","process":2,"f":"add","key":"s","value":2}"#;
     for (text, code, words) in [
         (plain.clone(), 0, "PROVED VALID"),
-        (format!("{plain}{feed}\n"), 2, "left open: change feeds"),
+        (format!("{plain}{feed}\n"), 2, "not covered by the proof: change feeds"),
         (format!("{plain}{doubted}\n"), 2, "line 7"),
-        (format!("{mixed}{addition}\n"), 2, "left open: the workload set"),
+        (format!("{mixed}{addition}\n"), 2, "not covered by the proof: the workload set"),
     ] {
         fs::write(squall.folder().join("history.jsonl"), text).expect("a file");
         squall.run(&["check", "history.jsonl", "--proof", "proof.jsonl"]);

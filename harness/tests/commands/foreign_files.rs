@@ -142,6 +142,6 @@ fn neither_an_export_nor_a_proof_drops_an_expiry() {
     for arguments in [&["export", expiring][..], &["check", expiring, "--proof", "other.jsonl"]] {
         let said = squall.run(arguments);
         assert_eq!(exit_code(&said), USAGE, "{}", said.text());
-        assert!(said.stderr.contains("cannot express what `ttl` means"), "{}", said.text());
+        assert!(said.stderr.contains("cannot represent the field `ttl`"), "{}", said.text());
     }
 }

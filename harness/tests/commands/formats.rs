@@ -17,7 +17,11 @@ fn a_foreign_history_is_judged_and_its_export_too() {
     let checked = squall.run(&["check", path]);
     assert_eq!(exit_code(&checked), 1, "{}", checked.text());
     assert!(checked.stderr.contains("read as Jepsen's EDN (`--format edn`)"), "{}", checked.text());
-    assert!(checked.stderr.contains("guessed that values are tuples"), "{}", checked.text());
+    assert!(
+        checked.stderr.contains("assuming that values are `[key value]` tuples"),
+        "{}",
+        checked.text()
+    );
 
     let exported = squall.run(&["export", path, "--format", "edn"]);
     assert_eq!(exit_code(&exported), 0, "{}", exported.text());
@@ -35,7 +39,9 @@ fn a_foreign_history_is_judged_and_its_export_too() {
         "register",
     ]);
     assert_eq!(exit_code(&checked), 1, "{}", checked.text());
-    assert!(!checked.stderr.contains("guessed"), "{}", checked.text());
+    for guess in ["assuming", "inferred"] {
+        assert!(!checked.stderr.contains(guess), "{}", checked.text());
+    }
 }
 
 #[test]
@@ -49,7 +55,7 @@ fn a_file_that_is_broken_is_a_usage_error_with_its_place() {
     assert!(checked.stderr.contains("line 2, column 1, operation 1"), "{}", checked.text());
     let forced = squall.run(&["check", file.to_str().unwrap(), "--format", "operations"]);
     assert_eq!(exit_code(&forced), 254, "{}", forced.text());
-    assert!(forced.stderr.contains("this is not an operation"), "{}", forced.text());
+    assert!(forced.stderr.contains("invalid operation record"), "{}", forced.text());
 }
 
 #[test]
@@ -92,7 +98,7 @@ fn check_same(squall: &Squall, one: &str, other: &str) {
 
 /// Without what differs from one time to the next.
 fn untimed(text: &str) -> String {
-    let lines = text.lines().filter(|line| !line.starts_with("judged in "));
+    let lines = text.lines().filter(|line| !line.starts_with("checked in "));
     lines.fold(String::new(), |text, line| text + line + "\n")
 }
 
@@ -145,7 +151,7 @@ fn a_run_is_judged_by_its_lines_whatever_stands_beside_them() {
     let refused = squall.run(&["check", folder.join("history.sqh").to_str().unwrap()]);
     assert_eq!(exit_code(&refused), 254, "{}", refused.text());
     assert!(
-        refused.stderr.contains("use the JSON lines from which it was made"),
+        refused.stderr.contains("use the JSON lines file that it was created from"),
         "{}",
         refused.text()
     );
@@ -168,8 +174,8 @@ fn jepsens_workloads_are_judged_by_their_models_and_the_guess_is_printed() {
         fs::write(&file, text).unwrap();
         let checked = squall.run(&["check", file.to_str().unwrap()]);
         assert_eq!(exit_code(&checked), code, "{name}: {}", checked.text());
-        let guess = format!("judged as {model} (`--model {model}`)");
-        for words in [&guess, "guessed that values are", "`--format edn`"] {
+        let guess = format!("checked as {model} (`--model {model}`)");
+        for words in [&guess, "assuming that values are", "`--format edn`"] {
             assert!(checked.stderr.contains(words), "{name}, `{words}`: {}", checked.text());
         }
         assert!(checked.stdout.contains(sentence), "{name}: {}", checked.text());
@@ -200,14 +206,14 @@ fn jepsens_workloads_are_judged_by_their_models_and_the_guess_is_printed() {
         (1, "invoke", "read", "nil"),
         (1, "ok", "read", "#{0 1}"),
     ];
-    check("set", edn(&set), 1, "set", "holds 1, which nobody added");
+    check("set", edn(&set), 1, "set", "contains 1, which no client added");
     let counter = [
         (0, "invoke", "add", "2"),
         (0, "ok", "add", "2"),
         (1, "invoke", "read", "nil"),
         (1, "ok", "read", "3"),
     ];
-    check("counter", edn(&counter), 1, "counter", "no more than 2 had been added");
+    check("counter", edn(&counter), 1, "counter", "add up to at most 2");
     let mutex = [
         (0, "invoke", "acquire", "nil"),
         (0, "info", "acquire", "nil"),
@@ -223,7 +229,7 @@ fn jepsens_workloads_are_judged_by_their_models_and_the_guess_is_printed() {
         (1, "invoke", "txn", "[[:r :x nil] [:r 5 nil]]"),
         (1, "ok", "txn", torn),
     ];
-    isolation("rw-register", edn(&txn), 2, "monotonic read committed (rc) is broken: read skew");
+    isolation("rw-register", edn(&txn), 2, "monotonic read committed (rc) is violated: read skew");
     let read = "[[:read :x 1]]";
     let multi = [
         (0, "invoke", "txn", "[[:write :x 1]]"),
@@ -238,7 +244,7 @@ fn jepsens_workloads_are_judged_by_their_models_and_the_guess_is_printed() {
         (1, "invoke", "txn", "[[:r 5 nil]]"),
         (1, "ok", "txn", "[[:r 5 []]]"),
     ];
-    isolation("list-append", edn(&append), 2, "is broken: stale read");
+    isolation("list-append", edn(&append), 2, "is violated: stale read");
     let bank = [
         (0, "invoke", "transfer", "{:from 1 :to 2 :amount 5}"),
         (0, "ok", "transfer", "{:from 1 :to 2 :amount 5}"),
@@ -247,7 +253,7 @@ fn jepsens_workloads_are_judged_by_their_models_and_the_guess_is_printed() {
         (1, "invoke", "read", "nil"),
         (1, "ok", "read", "{1 5, 2 10}"),
     ];
-    check("bank", edn(&bank), 1, "bank", "the bank changed its total");
+    check("bank", edn(&bank), 1, "bank", "the bank did not keep a constant total");
 }
 
 #[test]

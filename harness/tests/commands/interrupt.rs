@@ -53,8 +53,9 @@ fn what_is_not_decided_by_then_is_unknown() {
     let said = interrupted(&hard("a"));
     assert_eq!(exit_code(&said), 130, "{}", said.text());
     assert!(
-        said.text()
-            .contains("INTERRUPTED  unknown until then: counter `a` could not be judged: the check was stopped"),
+        said.text().contains(
+            "INTERRUPTED  unknown so far: counter `a` could not be checked: the check was stopped"
+        ),
         "{}",
         said.text()
     );
@@ -70,5 +71,5 @@ fn a_violation_that_was_found_decides() {
     let said = interrupted(&(hard("a") + wrong));
     assert_eq!(exit_code(&said), 1, "{}", said.text());
     assert!(said.text().contains("INVALID  counter `b` is not linearizable"), "{}", said.text());
-    assert!(said.text().contains("counter `a` could not be judged"), "{}", said.text());
+    assert!(said.text().contains("counter `a` could not be checked"), "{}", said.text());
 }

@@ -37,13 +37,13 @@ fn cases() -> Vec<(&'static str, Vec<Row>, Vec<Row>, &'static str)> {
             "total-queue",
             vec![enqueue(1), ("dequeue", null(), json!(1)), ("dequeue", null(), json!(1))],
             vec![enqueue(1), ("dequeue", null(), json!(7))],
-            "queue gave out an element that never went in",
+            "queue returned an element that was never enqueued",
         ),
         (
             "unique-ids",
             vec![("generate", null(), json!("a")), ("generate", null(), json!("b"))],
             vec![("generate", null(), json!("a")), ("generate", null(), json!("a"))],
-            "id generator gave an id twice",
+            "id generator returned the same id twice",
         ),
         (
             "tolerant-set",
@@ -63,7 +63,7 @@ fn cases() -> Vec<(&'static str, Vec<Row>, Vec<Row>, &'static str)> {
             "long-fork",
             vec![write("x"), write("y"), fork(json!(1), null()), fork(json!(1), json!(1))],
             vec![write("x"), write("y"), fork(json!(1), null()), fork(null(), json!(1))],
-            "store showed two writes in different orders",
+            "store showed two writes in opposite orders",
         ),
         (
             "bank",
@@ -75,13 +75,13 @@ fn cases() -> Vec<(&'static str, Vec<Row>, Vec<Row>, &'static str)> {
                 ("read", null(), json!({"a": 5, "b": 5})),
                 ("read", null(), json!({"a": 5, "b": 6})),
             ],
-            "bank changed its total",
+            "bank did not keep a constant total",
         ),
         (
             "overdraft-bank",
             vec![("read", null(), json!({"a": -5, "b": 15}))],
             vec![("read", null(), json!({"a": null, "b": 15}))],
-            "bank lacks a balance",
+            "bank is missing an account balance",
         ),
     ]
 }
@@ -133,7 +133,7 @@ fn every_model_has_its_verdicts_and_words() {
         let said = checker.ends(
             &["check", &bad, "--model", model],
             1,
-            &["INVALID  the ", sentence, "witness: "],
+            &["INVALID  the ", sentence, "counterexample: "],
         );
         assert!(!said.text().contains("linearizable"), "{}", said.text());
         checker.ends(&["export", &bad], 0, &[]);

@@ -38,6 +38,6 @@ fn a_history_that_does_not_fit_ends_with_a_sentence() {
     let ended = within(&squall, least + 32 * 1024, &["check", file.to_str().unwrap()]);
     let stderr = String::from_utf8_lossy(&ended.stderr);
     assert_eq!(ended.status.code(), Some(2), "{stderr}");
-    assert!(stderr.contains("the system refused"), "{stderr}");
-    assert!(stderr.contains("hint: judging takes"), "{stderr}");
+    assert!(stderr.contains("failed to allocate"), "{stderr}");
+    assert!(stderr.contains("hint: checking needs"), "{stderr}");
 }

@@ -114,7 +114,11 @@ fn witness_picture_and_report_show_the_fields_of_the_file() {
     let said = check(&squall, &example("etags"), &["--picture", "p.svg", "--report", "r.json"]);
     let put = r#"put a "c" if_match="e1" etag="e3" status=200"#;
     let hint = "squall check h.jsonl --model-program 'python3 ";
-    assert_says(&said, 1, &["partition `a`", "witness: 2 operations", put, r#"["b","e2"]"#, hint]);
+    assert_says(
+        &said,
+        1,
+        &["partition `a`", "counterexample: 2 operations", put, r#"["b","e2"]"#, hint],
+    );
     let read = |name| fs::read_to_string(squall.folder().join(name)).unwrap();
     assert!(read("p.svg").contains("if_match"));
     let report: Value = serde_json::from_str(&read("r.json")).unwrap();
@@ -178,13 +182,13 @@ fn a_program_that_fails_gives_an_error_and_no_verdict() {
     for (program, words) in [
         ("./missing".to_owned(), vec!["could not be started", "./missing", init]),
         (shell_model("echo broken >&2; exit 3"), vec!["exit status: 3", ": broken", step]),
-        (shell_model("echo hello"), vec!["answered `hello`", "not a JSON object", step]),
-        (shell_model(r#"echo '{"states":0}'"#), vec!["the answer to `step` is", step]),
+        (shell_model("echo hello"), vec!["responded with `hello`", "not a JSON object", step]),
+        (shell_model(r#"echo '{"states":0}'"#), vec!["the response to `step` must be", step]),
         (shell_model(r#"echo '{"states":[],"x":1}'"#), vec!["exactly one field", step]),
-        (shell_model(&format!("{ALLOW}; {ALLOW}")), vec!["more lines than it got requests"]),
-        (shell_model(ALLOW) + "; echo bye", vec!["more lines than it got requests: `bye`"]),
-        ("cat".to_owned(), vec!["the answer to `init` is", init]),
-        ("yes".to_owned(), vec!["answered `y`", init]),
+        (shell_model(&format!("{ALLOW}; {ALLOW}")), vec!["more lines than it received requests"]),
+        (shell_model(ALLOW) + "; echo bye", vec!["more lines than it received requests: `bye`"]),
+        ("cat".to_owned(), vec!["the response to `init` must be", init]),
+        ("yes".to_owned(), vec!["responded with `y`", init]),
         ("cat /dev/zero".to_owned(), vec!["a line of more than 16 MiB", init]),
         (some_keys, vec!["null for all operations or for none"]),
     ] {
@@ -200,7 +204,7 @@ fn a_program_that_hangs_is_an_error_and_is_killed_with_its_children() {
     for options in [&["--model-timeout", "200ms"][..], &["--model-timeout=900ms", "--budget=700ms"]]
     {
         let said = check(&squall, "sleep 600 & sleep 600", options);
-        assert_says(&said, 254, &["gave no answer within", "flush"]);
+        assert_says(&said, 254, &["did not respond within", "flush"]);
         squall.wait_for("the program's end", || squall.processes().is_empty());
     }
 }
@@ -218,7 +222,7 @@ fn no_program_outlives_an_interrupted_or_killed_check() {
             finish(child);
         } else {
             interrupt(&child);
-            assert_says(&finish(child), 130, &["INTERRUPTED  unknown until then"]);
+            assert_says(&finish(child), 130, &["INTERRUPTED  unknown so far"]);
         }
         squall.wait_for("the program's end", || squall.processes().is_empty());
     }
@@ -231,7 +235,7 @@ fn the_budget_ends_a_search_with_a_program_that_keeps_answering() {
     lines.push(r#"{"client":0,"start":10,"end":11,"op":"never","value":1}"#.to_owned());
     let step = format!(r#"case $line in *never*) echo '{{"states":[]}}';; *) {ALLOW};; esac"#);
     let said = check(&with_history(&lines.join("\n")), &shell_model(&step), &["--budget", "300ms"]);
-    assert_says(&said, 2, &["UNKNOWN", "the time budget of 300ms ended"]);
+    assert_says(&said, 2, &["UNKNOWN", "reached its time budget of 300ms"]);
 }
 
 #[test]
@@ -263,7 +267,11 @@ fn nothing_that_succeeded_is_vacuous_and_feeds_are_still_judged() {
     assert_says(&said, 1, &["w0"]);
     let said =
         check(&with_history(REFUSED_CAS), &shell_model(r#"echo "{\"states\":[$((n+=1))]}""#), &[]);
-    assert_says(&said, 0, &["lets failed operations change the state, such as that on line 3"]);
+    assert_says(
+        &said,
+        0,
+        &["allows failed operations to change the state, for example the operation on line 3"],
+    );
 }
 
 #[test]

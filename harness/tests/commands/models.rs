@@ -39,37 +39,37 @@ fn cases() -> Vec<(&'static str, String, String, &'static str)> {
             "register",
             &[(1, "write", json!(1), 0, 1, json!(1)), (2, "read", null(), 2, 3, json!(1))],
             &[(1, "write", json!(1), 0, 1, json!(1)), (2, "read", null(), 2, 3, null())],
-            "that still saw null",
+            "still returned null",
         ),
         case(
             "cas-register",
             &[(1, "cas", json!([null, 1]), 0, 1, null()), (2, "read", null(), 2, 3, json!(1))],
             &[(1, "cas", json!([null, 1]), 0, 1, null()), (2, "read", null(), 2, 3, null())],
-            "although the former comes of the latter",
+            "although a chain of compare-and-sets requires the opposite order",
         ),
         case(
             "queue",
             &[(1, "enqueue", json!(5), 0, 1, json!(5)), (2, "dequeue", null(), 2, 3, json!(5))],
             &[(1, "enqueue", json!(5), 0, 1, json!(5)), (2, "dequeue", null(), 2, 3, null())],
-            "although 5 was in it since",
+            "although 5 had been in the queue since",
         ),
         case(
             "set",
             &[(1, "add", json!(5), 0, 1, json!(5)), (2, "read", null(), 2, 3, json!([5]))],
             &[(1, "add", json!(5), 0, 1, json!(5)), (2, "read", null(), 2, 3, json!([]))],
-            "lacks 5, whose add by process 1 had returned",
+            "is missing 5, although process 1 had finished adding that element",
         ),
         case(
             "counter",
             &[(1, "inc", null(), 0, 1, null()), (2, "read", null(), 2, 3, json!(1))],
             &[(1, "inc", null(), 0, 1, null()), (2, "read", null(), 2, 3, json!(0))],
-            "although 1 had been added before",
+            "the additions that finished before the read began at 0.002 s already add up to 1",
         ),
         case(
             "mutex",
             &[(1, "acquire", null(), 0, 1, null()), (1, "release", null(), 2, 3, null())],
             &[(1, "acquire", null(), 0, 1, null()), (2, "acquire", null(), 2, 3, null())],
-            "while process 1 held it",
+            "although process 1 had held it",
         ),
         (
             "kv",
@@ -87,9 +87,13 @@ fn cases() -> Vec<(&'static str, String, String, &'static str)> {
                     txn(2, json!([["r", "x", 1], ["r", "y", null]]), 20),
                 ],
             ),
-            "no order of these operations explains txn r x 1, r y null",
+            "no valid order of these operations explains `txn r x 1, r y null`",
         ),
     ]
+}
+
+fn has_guess(said: &Said) -> bool {
+    said.stderr.contains("inferred") || said.stderr.contains("assuming")
 }
 
 struct Checker {
@@ -129,8 +133,13 @@ fn every_model_judges_by_flag_and_by_guess() {
     for (model, good, bad, sentence) in cases() {
         let (good, bad) = (checker.file("good.jsonl", &good), checker.file("bad.jsonl", &bad));
         let named = checker.ends(&good, &["--model", model], 0, &["VALID"]);
-        assert!(!named.stderr.contains("guessed"), "{}", named.text());
-        checker.ends(&bad, &["--model", model], 1, &["INVALID", sentence, "smallest witness"]);
+        assert!(!has_guess(&named), "{}", named.text());
+        checker.ends(
+            &bad,
+            &["--model", model],
+            1,
+            &["INVALID", sentence, "minimal counterexample"],
+        );
         if model == "kv" {
             // Which level transactions have is a promise, too.
             checker.ends(&bad, &[], 2, &["read skew", "--level"]);
@@ -141,7 +150,7 @@ fn every_model_judges_by_flag_and_by_guess() {
         let code = if matches!(model, "queue" | "mutex") { 2 } else { 1 };
         let guessed = checker.ends(&bad, &[], code, &[sentence]);
         assert!(
-            guessed.stderr.contains(&format!("judged as {model} (`--model {model}`)")),
+            guessed.stderr.contains(&format!("checked as {model} (`--model {model}`)")),
             "{}",
             guessed.text()
         );
@@ -152,11 +161,11 @@ fn every_model_judges_by_flag_and_by_guess() {
         &good,
         &["--model", "fifo-queue"],
         0,
-        &["the queue is linearizable (decided by aspects)"],
+        &["the queue is linearizable (algorithm: aspects)"],
     );
     checker.ends(&good, &["--model", "stack"], 254, &["stack", "queue"]);
     checker.ends(&good, &["--model", "register"], 2, &["UNKNOWN", "line 1"]);
-    checker.ends(&good, &["--numbers"], 0, &["judged as queue: 1 object by aspects"]);
+    checker.ends(&good, &["--numbers"], 0, &["checked as queue: 1 object (algorithm: aspects)"]);
 }
 
 #[test]
@@ -170,7 +179,7 @@ fn the_header_names_the_model() {
         1,
         &["queue `k` is not linearizable"],
     );
-    assert!(!said.stderr.contains("guessed"), "{}", said.text());
+    assert!(!has_guess(&said), "{}", said.text());
 }
 
 #[test]
@@ -263,10 +272,10 @@ fn a_budget_ends_in_unknown_that_names_key_window_and_what_is_proved() {
     fs::create_dir(&folder).expect("a folder can be made");
     fs::write(folder.join("history.jsonl"), hard()).expect("the history can be saved");
     let words = [
-        "UNKNOWN  group of keys `x, y` could not be judged",
-        "the budget of 1048576 bytes ended between",
-        "26 operations at once and 0 of unknown outcome",
-        "is linearizable",
+        "UNKNOWN  group of keys `x, y` could not be checked",
+        "reached its memory limit of 1048576 bytes between",
+        "26 operations were concurrent and 0 had an unknown outcome",
+        "are linearizable",
     ];
     let once = checker.ends(&folder, &["--budget", "1MiB,10m"], 2, &words);
     let again = checker.ends(&folder, &["--budget", "10m,1MiB"], 2, &words);
@@ -283,10 +292,14 @@ fn a_budget_ends_in_unknown_that_names_key_window_and_what_is_proved() {
 fn a_time_budget_that_ended_is_named() {
     let checker = Checker::new();
     let hard = checker.file("hard.jsonl", &hard());
-    let words = ["UNKNOWN", "the check was stopped between", "note: the time budget of 20ms ended"];
+    let words = [
+        "UNKNOWN",
+        "the check was stopped between",
+        "note: the checker reached its time budget of 20ms",
+    ];
     checker.ends(&hard, &["--budget", "20ms,8GiB"], 2, &words);
     checker.ends(&hard, &["--budget", "20parsecs"], 254, &["parsecs"]);
-    checker.ends(&hard, &["--budget", "1GiB,2GiB"], 254, &["repeats"]);
+    checker.ends(&hard, &["--budget", "1GiB,2GiB"], 254, &["sets the same limit a second time"]);
 }
 
 #[test]
@@ -301,7 +314,7 @@ fn a_proof_holds_where_the_answer_was_that_of_another_beginning() {
         line(2 * place, "invoke") + &line(2 * place + 1, "ok")
     });
     let bad = checker.file("bad.jsonl", &text.collect::<String>());
-    checker.ends(&bad, &["--proof", &proof], 1, &["judged with `--init 7`"]);
+    checker.ends(&bad, &["--proof", &proof], 1, &["checked with `--init 7`"]);
     checker.ends(&bad, &["--verify", &proof], 1, &["PROVED INVALID"]);
 }
 
@@ -314,7 +327,12 @@ fn proofs_are_replayed_without_judging() {
         let (good, bad) = (checker.file("good.jsonl", &good), checker.file("bad.jsonl", &bad));
         checker.ends(&bad, &["--model", model, "--proof", &name], 1, &[]);
         checker.ends(&bad, &["--verify", &name], 1, &["PROVED INVALID"]);
-        checker.ends(&good, &["--verify", &name], 254, &["line 1", "its history has"]);
+        checker.ends(
+            &good,
+            &["--verify", &name],
+            254,
+            &["line 1", "it was written for a history with"],
+        );
         checker.ends(&good, &["--model", model, "--proof", &name], 0, &[]);
         checker.ends(&good, &["--verify", &name], 0, &["PROVED VALID"]);
         let text = fs::read_to_string(&proof).expect("the proof is there");
@@ -341,12 +359,12 @@ fn proofs_are_replayed_without_judging() {
             &good,
             &["--verify", &without.display().to_string()],
             2,
-            &["NOT PROVED", "is in no order"],
+            &["NOT PROVED", "does not appear in any order"],
         );
     }
     let hard = checker.file("hard.jsonl", &hard());
     checker.ends(&hard, &["--budget", "1MiB", "--proof", &name], 2, &[]);
-    checker.ends(&hard, &["--verify", &name], 2, &["NOT PROVED", "bytes ended"]);
+    checker.ends(&hard, &["--verify", &name], 2, &["NOT PROVED", "reached its memory limit"]);
     for garbage in ["", "{}", "\u{0}\u{1b}", "{\"squall_proof\":9}", "[[[[[[[["] {
         let garbage = checker.file("garbage.jsonl", garbage);
         checker.ends(&hard, &["--verify", &garbage.display().to_string()], 254, &["is not valid"]);

@@ -139,7 +139,7 @@ fn a_plan_is_read_as_editors_save_it() {
             assert_eq!(open_plan(&squall, name, saved.as_bytes()), Ok(()), "{saved:?}");
         }
         let error = open_plan(&squall, name, &in_utf16(text)).expect_err("UTF-16");
-        assert!(error.contains("this is UTF-16; save it as UTF-8"), "{error}");
+        assert!(error.contains("this file is encoded as UTF-16; save it as UTF-8"), "{error}");
     }
 }
 
@@ -163,7 +163,7 @@ fn a_topology_is_read_as_editors_save_it() {
         }
         let said = draw_for(&squall, name, &in_utf16(&text));
         assert_eq!(exit_code(&said), 254, "{}", said.text());
-        assert!(said.stderr.contains("this is UTF-16"), "{}", said.text());
+        assert!(said.stderr.contains("this file is encoded as UTF-16"), "{}", said.text());
     }
 }
 
@@ -273,7 +273,7 @@ fn a_day_of_faults_is_drawn_and_read_again_and_more_than_a_plan_has_is_refused()
     plan["schedule"] = (0..=100_000).map(injection).collect();
     let error = open_plan(&squall, "long.json", plan.to_string().as_bytes()).expect_err("too many");
     assert!(
-        error.contains("`schedule` has 100001 injections; a plan has at most 100000"),
+        error.contains("`schedule` has 100001 injections, but a plan may have at most 100000"),
         "{error}"
     );
 }

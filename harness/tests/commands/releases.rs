@@ -66,15 +66,18 @@ fn what_keeps_a_release_away_is_named_and_leaves_nothing_behind() {
     let words = write_gate(&squall);
     for (script, cause) in [
         ("echo 'error libmamba Could not resolve host: conda.anaconda.org'; exit 1", "the network"),
-        ("echo '└─ etcd =3.4.3 * does not exist (perhaps a typo)' >&2; exit 1", "not published"),
+        (
+            "echo '└─ etcd =3.4.3 * does not exist (perhaps a typo)' >&2; exit 1",
+            "does not have this release",
+        ),
         ("echo 'write: No space left on device'; exit 1", "is full"),
-        ("echo 'out of luck'; exit 1", "`micromamba` fails: out of luck"),
-        ("mkdir -p $7/bin; touch $7/bin/other; chmod +x $7/bin/other", "does not have `etcd`"),
+        ("echo 'out of luck'; exit 1", "`micromamba` failed: out of luck"),
+        ("mkdir -p $7/bin; touch $7/bin/other; chmod +x $7/bin/other", "does not contain `etcd`"),
     ] {
         let said = run_with(&squall, script, &words);
         assert_eq!(exit_code(&said), 254, "{}", said.text());
         assert!(said.stderr.contains(cause), "{cause}: {}", said.text());
-        assert!(said.stderr.contains("hint: ") || cause.contains("fails"), "{}", said.text());
+        assert!(said.stderr.contains("hint: ") || cause.contains("failed"), "{}", said.text());
         let _ = fs::remove_dir_all(squall.folder().join("cache"));
     }
 }
@@ -114,7 +117,7 @@ fn a_release_that_does_not_fit_is_stopped() {
     let child = spawn_with(&squall, large, &words, &[("SQUALL_CACHE_GB", "1")]);
     let said = finish(child);
     assert_eq!(exit_code(&said), 254, "{}", said.text());
-    assert!(said.stderr.contains("larger than 1 GB"), "{}", said.text());
+    assert!(said.stderr.contains("exceed the cache size limit of 1 GB"), "{}", said.text());
     assert!(said.stderr.contains("SQUALL_CACHE_GB=2"), "{}", said.text());
 }
 
@@ -126,7 +129,7 @@ fn each_demo_proves_its_find_without_a_network() {
     let names: Vec<&str> = listed
         .stdout
         .lines()
-        .filter(|line| !line.starts_with([' ', 'p']) || line.starts_with("postgres"))
+        .filter(|line| !line.starts_with(' ') && !line.starts_with("to run a demo:"))
         .filter_map(|line| line.split_whitespace().next())
         .collect();
     assert!(names.len() >= 3, "{}", listed.text());
@@ -134,7 +137,7 @@ fn each_demo_proves_its_find_without_a_network() {
         let offline = "echo 'Could not resolve host'; exit 1";
         let said = run_with(&squall, offline, &["demo", name, "--recorded"]);
         assert_eq!(exit_code(&said), 0, "{name}: {}", said.text());
-        for words in ["INVALID", "nothing is started", "published: https://", "known bugs"] {
+        for words in ["INVALID", "not starting a cluster", "published: https://", "known bugs"] {
             assert!(said.text().contains(words), "{name}: `{words}`: {}", said.text());
         }
     }
@@ -146,7 +149,7 @@ fn a_demo_without_its_release_says_why_it_judges_a_recording() {
     let offline = "echo 'Could not resolve host: conda.anaconda.org'; exit 1";
     let said = run_with(&squall, offline, &["demo", "postgres-12.3"]);
     assert_eq!(exit_code(&said), 0, "{}", said.text());
-    for words in ["Could not resolve host", "nothing is started", "INVALID"] {
+    for words in ["Could not resolve host", "not starting a cluster", "INVALID"] {
         assert!(said.text().contains(words), "`{words}`: {}", said.text());
     }
     let unknown = squall.run(&["demo", "postgres-12"]);
@@ -168,7 +171,11 @@ fn a_folder_that_somebody_wrote_is_a_demo() {
     write(&format!("squall_gate = 1\n{check}"));
     let plain = squall.run(&["demo", "own"]);
     assert_eq!(exit_code(&plain), 254, "{}", plain.text());
-    assert!(plain.stderr.contains("`[demo]` is missing"), "{}", plain.text());
+    assert!(
+        plain.stderr.contains("the `[demo]` table, which describes the demo, is missing"),
+        "{}",
+        plain.text()
+    );
     let demo = "[demo]\nabout = \"Mine\"\nsource = \"here\"\ntakes = \"1 minute\"\nrecorded = \"found.jsonl\"\n";
     write(&format!("squall_gate = 1\n{demo}{check}"));
     let offline = "echo 'Could not resolve host'; exit 1";

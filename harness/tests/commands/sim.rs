@@ -10,11 +10,11 @@ fn a_hit_is_kept_like_a_run_and_comes_again_with_its_seed() {
     let many = squall.run(&[&wrong[..], &["--runs", "6", "--jobs", "2", "--seed", "7"]].concat());
     assert_eq!(exit_code(&many), 1, "{}", many.text());
     let line =
-        many.stdout.lines().find(|line| line.contains("repeat it: `squall ")).expect("a hit");
+        many.stdout.lines().find(|line| line.contains("reproduce: `squall ")).expect("a hit");
     let again = line.split('`').nth(1).expect("a command").trim_start_matches("squall ");
     let again = squall.run(&again.split(' ').collect::<Vec<_>>());
     assert_eq!(exit_code(&again), 1, "{}", again.text());
-    assert!(again.stdout.contains("1 different failure in 1 simulated run"), "{}", again.text());
+    assert!(again.stdout.contains("1 distinct failure in 1 simulated run"), "{}", again.text());
     let checked = squall.run(&["check", "latest"]);
     assert_eq!(exit_code(&checked), 1, "{}", checked.text());
     let plan = squall.run(&["replay", "latest", "--print-plan"]);
@@ -49,8 +49,11 @@ fn who_asks_to_shrink_a_valid_run_hears_which_one_failed() {
 fn what_cannot_be_simulated_is_refused_with_the_reason() {
     let squall = Squall::new();
     for (words, said) in [
-        (vec!["sim", "etcd"], "only Squall's own stores can"),
-        (vec!["sim", "raft", "--faults", "kill,delay"], "--faults delay: simulated links are good"),
+        (vec!["sim", "etcd"], "supports only Squall's built-in stores"),
+        (
+            vec!["sim", "raft", "--faults", "kill,delay"],
+            "--faults delay: simulated network links can be cut",
+        ),
         (vec!["sim", "raft", "--topology", "3x1", "--latency", "racks=5ms"], "latencies"),
         (vec!["fuzz", "etcd", "--sim"], "etcd"),
     ] {

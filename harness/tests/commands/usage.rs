@@ -25,7 +25,10 @@ fn refuses_flags_and_values_that_do_not_exist() {
         &["run", "--faults", "kill,gentle"],
         &["`gentle` is a profile (partition, pause, stutter, cpu), and cannot be combined"],
     );
-    refuses(&["run", "--faults", "all,kill"], &["`all` is every kind, and cannot be combined"]);
+    refuses(
+        &["run", "--faults", "all,kill"],
+        &["`all` is the set of all fault kinds, and cannot be combined"],
+    );
     refuses(&["run", "--workload", "bank"], &["bank"]);
     refuses(&["run", "--time", "15parsecs"], &["parsecs", "15s"]);
     refuses(&["run", "--runs", "0"], &["--runs"]);
@@ -35,10 +38,13 @@ fn refuses_flags_and_values_that_do_not_exist() {
 fn refuses_a_program_that_cannot_be_tested() {
     for command in [&["run", "raft"][..], &["fuzz", "raft"], &["compare", "raft"]] {
         let missing = [command, &["--program", "./nope"]].concat();
-        refuses(&missing, &["--program ./nope: this file is missing"]);
+        refuses(&missing, &["--program ./nope: the file does not exist"]);
     }
     refuses(&["run", "--program", "/etc/passwd"], &["not executable"]);
-    refuses(&["run", "--runs", "2", "--program", "/bin/true"], &["cannot test it as quorum"]);
+    refuses(
+        &["run", "--runs", "2", "--program", "/bin/true"],
+        &["cannot test this program as quorum"],
+    );
     refuses(&["compare", "raft --sed 7"], &["--sed"]);
 }
 
@@ -46,7 +52,7 @@ fn refuses_a_program_that_cannot_be_tested() {
 fn refuses_quorums_that_cannot_be() {
     refuses(&["run", "--r", "4"], &["--r 4", "N=3"]);
     refuses(&["run", "--w", "0"], &["--w 0"]);
-    refuses(&["run", "--n", "6", "--nodes", "5"], &["--n 6", "5 nodes"]);
+    refuses(&["run", "--n", "6", "--nodes", "5"], &["--n 6", "number of nodes (5)"]);
     refuses(&["run", "--clock-offset", "n9=5"], &["n9", "n5"]);
     refuses(&["run", "--serializable"], &["--serializable", "quorum"]);
     refuses(&["run", "etcd", "--r", "1"], &["--r", "etcd"]);

@@ -69,5 +69,9 @@ fn feeds_that_a_table_declares_are_open_in_the_usual_run() {
     assert!(plan(&squall, "db.toml --workload=register")["feeds"].is_null());
     write(&squall, "[promises]\nfeed = \"sometimes\"\n");
     let wrong = squall.run(&["plan", "db.toml"]);
-    assert!(wrong.stderr.contains("`promises.feed` is `sometimes`"), "{}", wrong.text());
+    assert!(
+        wrong.stderr.contains("`promises.feed` has the invalid value `sometimes`"),
+        "{}",
+        wrong.text()
+    );
 }

@@ -36,8 +36,8 @@ fn a_valid_run_says_what_was_proved_and_on_how_much() {
     let (heading, twin) = told(&Story::good());
     assert_eq!(
         heading,
-        "✓ VALID No client saw an old value after a newer one, and no acknowledged write was \
-         lost, in 697 operations through 2 faults."
+        "✓ VALID The history is linearizable: every operation appears to take effect at one \
+         instant between its invocation and its response. The run had 697 operations and 2 faults."
     );
     let rules = twin["rules"].as_array().unwrap();
     assert!(rules.len() >= 4 && rules.iter().all(|rule| rule["verdict"] == "valid"), "{rules:?}");
@@ -59,7 +59,7 @@ fn a_violation_is_told_with_its_time_and_its_fault() {
     let (heading, twin) = told(&story);
     assert!(heading.starts_with("✕ INVALID Client "), "{heading}");
     assert_eq!(twin["sentence"], twin["violations"][0]["sentence"]);
-    assert_eq!(twin["meanwhile"], "Active at that moment: partition (halves) since 1.501 s.");
+    assert_eq!(twin["meanwhile"], "Faults active at that time: partition (halves) since 1.501 s.");
     let html = page(&story).html;
     assert!(html.contains("data-key=\"v\""), "there is a way to the violation");
 }
@@ -78,7 +78,7 @@ fn a_run_that_proves_nothing_names_a_remedy() {
 fn a_run_that_was_cut_or_not_healed_says_why_it_has_no_verdict() {
     let mut story = Story::good();
     story.end = None;
-    assert_eq!(told(&story).0, "? UNKNOWN The recording is incomplete: the harness was killed.");
+    assert_eq!(told(&story).0, "? UNKNOWN The history is incomplete: the harness was killed.");
     let mut story = Story::good();
     story.change_stage(2, "healed", |value| value["probe"] = json!({"ok": false}));
     assert!(told(&story).0.starts_with("! HARNESS ERROR "), "{}", told(&story).0);

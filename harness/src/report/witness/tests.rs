@@ -82,7 +82,7 @@ fn a_read_of_a_refused_write() {
     story.refused(1, "k", "17", 10, 20);
     story.read(2, "k", "17", 30, 40);
     let svg = drawn(&story);
-    assert!(svg.contains("write 17 was refused") && svg.contains("write 17, refused"), "{svg}");
+    assert!(svg.contains("write 17 failed") && svg.contains("write 17, failed"), "{svg}");
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn a_read_from_the_future() {
     let mut story = Story::new();
     story.read(2, "k", "17", 10, 20);
     story.write(1, "k", "17", 50, Some(60));
-    assert!(drawn(&story).contains("written only 30.0 ms later"));
+    assert!(drawn(&story).contains("not written until 30.0 ms later"));
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn new_then_old() {
     story.read(3, "k", "18", 20, 30);
     story.read(4, "k", "17", 40, 50);
     let svg = drawn(&story);
-    assert!(svg.contains("18 was read 10.0 ms before"), "{svg}");
+    assert!(svg.contains("18 was read 10.0 ms earlier"), "{svg}");
     assert!(svg.contains("write 18, unknown") && svg.contains("class=\"arrow\""), "{svg}");
 }
 
@@ -110,7 +110,7 @@ fn a_write_lost_at_once() {
     let mut story = Story::new();
     story.write(1, "k", "17", 0, Some(5));
     story.read(4, "k", "null", 40, 50);
-    assert!(drawn(&story).contains("17 was acknowledged 35.0 ms before"));
+    assert!(drawn(&story).contains("17 was acknowledged 35.0 ms earlier"));
 }
 
 #[test]
@@ -207,5 +207,5 @@ fn a_crowd_around_the_violation_stays_within_bounds() {
     }
     let svg = drawn(&story);
     assert!(svg.matches("<g id=\"op").count() <= 40);
-    assert!(svg.contains("left out"), "what is not drawn is said");
+    assert!(svg.contains("omitted"), "what is not drawn is said");
 }

@@ -130,8 +130,8 @@ fn rubbish_in_a_trace_is_told_once_and_stops_nothing_and_the_others_stay_watched
     cluster.write("n2", &start("n2", 1, 10));
     let outcome = cluster.round();
     assert_eq!(outcome.word, Word::Nothing);
-    let expected = "cannot read the trace of n1: line 2: this is not an event of a trace: expected a JSON \
-         object";
+    let expected = "cannot read the trace of n1: line 2: the line is not a valid trace event: \
+         expected a JSON object";
     assert_eq!(outcome.unreadable, [expected]);
     cluster.write("n1", "more rubbish\n");
     cluster.quiet();
@@ -157,7 +157,8 @@ fn a_clock_that_goes_back_ends_the_watch() {
     let lines = [start("n2", 1, 10), vote("n2", (1, 1), 20, "n1"), vote("n2", (1, 2), 15, "n3")];
     cluster.write("n2", &lines.concat());
     let Word::GivenUp(why) = cluster.round().word else { panic!("it goes on") };
-    assert!(why.starts_with("in the trace of n2, its clock went back by 5 ns at line 3"), "{why}");
+    let expected = "in the trace of n2, the node's clock went back by 5 ns at line 3";
+    assert!(why.starts_with(expected), "{why}");
 }
 
 #[test]

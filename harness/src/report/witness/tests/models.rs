@@ -87,29 +87,39 @@ fn a_read_of_a_set_that_lacks_an_element_shows_only_what_counts() {
 #[test]
 fn a_counter_and_its_bound() {
     let rows = "1 add 5 0 10 5 \n 2 add 7 0 12 7 \n 4 read null 20 30 6";
-    shows(ModelChoice::Counter, rows, &["it was at least 12", "read → 6", "add 5"]);
+    shows(ModelChoice::Counter, rows, &["must be at least 12", "read → 6", "add 5"]);
 }
 
 #[test]
 fn a_lock_held_twice() {
     let rows =
         "2 acquire null 100 110 null \n 3 acquire null 115 120 null \n 2 release null 130 140 null";
-    shows(ModelChoice::Mutex, rows, &["process 2 acquired it 5.00 ms before", "acquire", "lock k"]);
+    shows(
+        ModelChoice::Mutex,
+        rows,
+        &["process 2 took the lock 5.00 ms before", "acquire", "lock k"],
+    );
 }
 
 #[test]
 fn a_transaction_that_sees_half_of_another() {
     let rows = r#"1 txn [["w","x",1],["w","y",1]] 0 10 [["w","x",1],["w","y",1]]
         2 txn [["r","x",null],["r","y",null]] 20 30 [["r","x",1],["r","y",null]]"#;
-    shows(ModelChoice::Kv, rows, &["no place left", "txn r x 1, r y null", "group of keys x, y"]);
+    shows(
+        ModelChoice::Kv,
+        rows,
+        &["no linearization point", "txn r x 1, r y null", "group of keys x, y"],
+    );
 }
 
 #[test]
 fn the_page_of_a_queue_names_it_and_its_values() {
     let html = picture(ModelChoice::Queue, OUT_OF_ORDER).html;
-    for words in
-        ["queue k is not linearizable", "5 came before 6", "The 4 operations that prove it"]
-    {
+    for words in [
+        "queue k is not linearizable",
+        "5 was enqueued before 6",
+        "The 4 operations in the counterexample",
+    ] {
         assert!(html.contains(words), "{words}: {html}");
     }
 }
