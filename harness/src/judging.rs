@@ -84,7 +84,10 @@ fn store(folder: &RunFolder, report: &Report, material: &Material<'_>) -> Result
 pub(crate) fn what_served(folder: &RunFolder) -> Option<String> {
     let program = Program::in_folder(folder)?;
     let started = program.starts?.describe();
-    Some(format!("{} started another program to serve clients: {started}", program.path.display()))
+    Some(format!(
+        "clients were not served by {} itself, but by a program that it started: {started}",
+        program.path.display()
+    ))
 }
 
 /// Plays a simulated run into a folder of its own below `out`, like that of a real one.

@@ -30,7 +30,7 @@ pub fn to_file(path: &Path) -> Result<()> {
         .create(true)
         .append(true)
         .open(path)
-        .with_context(|| format!("open the log {}", path.display()))?;
+        .with_context(|| format!("cannot open the log file {}", path.display()))?;
     let file = tracing_subscriber::fmt::layer()
         .with_ansi(false)
         .with_writer(std::sync::Mutex::new(file))

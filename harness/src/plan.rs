@@ -456,8 +456,8 @@ impl Plan {
         if !self.script.is_empty() && self.workload.has_more_than_objects() {
             let workload = self.workload.name();
             return Err(format!(
-                "`script` lists operations on single objects, which the workload `{workload}` \
-                 does not use"
+                "the plan's `script` contains single-key operations, but the workload \
+                 `{workload}` does not use such operations"
             ));
         }
         if self.timing.total_ms() > DAY_MS

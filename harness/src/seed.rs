@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 pub(crate) fn draw_seed() -> Result<u64> {
     let mut bytes = [0u8; 4];
     rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())
-        .context("generate a seed")?;
+        .context("cannot generate a random seed")?;
     Ok(u64::from(u32::from_le_bytes(bytes)))
 }
 

@@ -41,10 +41,10 @@ impl Signals {
         }
         let mut blocked = watched;
         blocked.add(Signal::SIGXFSZ);
-        blocked.thread_block().context("block signals")?;
+        blocked.thread_block().context("cannot block signals")?;
         Ok(Signals(
             SignalFd::with_flags(&watched, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
-                .context("open a signalfd")?,
+                .context("cannot open a signalfd")?,
         ))
     }
 
@@ -56,11 +56,11 @@ impl Signals {
     pub fn wait_for(&self, child: &mut Child, mut ask: impl FnMut(&mut Child)) -> Result<Ended> {
         let mut asked_at: Option<Instant> = None;
         loop {
-            if let Some(status) = child.try_wait().context("wait for the child process")? {
+            if let Some(status) = child.try_wait().context("cannot wait for the child process")? {
                 return Ok(Ended { status, interrupted: asked_at.is_some() });
             }
             if asked_at.is_some_and(|at| at.elapsed() > STOP_GRACE) {
-                child.kill().context("kill the child process")?;
+                child.kill().context("cannot kill the child process")?;
             }
             for _ in 0..self.wait()? {
                 match asked_at {
@@ -68,7 +68,7 @@ impl Signals {
                         asked_at = Some(Instant::now());
                         ask(child);
                     }
-                    Some(_) => child.kill().context("kill the child process")?,
+                    Some(_) => child.kill().context("cannot kill the child process")?,
                 }
             }
         }
@@ -83,7 +83,7 @@ impl Signals {
         let mut polled = [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)];
         match nix::poll::poll(&mut polled, PollTimeout::from(500u16)) {
             Ok(_) | Err(Errno::EINTR) => {}
-            Err(error) => return Err(error).context("wait for a signal"),
+            Err(error) => return Err(error).context("cannot wait for a signal"),
         }
         self.came()
     }
@@ -94,7 +94,7 @@ impl Signals {
     /// If signals cannot be read.
     pub fn came(&self) -> Result<usize> {
         let mut asked = 0;
-        while let Some(signal) = self.0.read_signal().context("read a signal")? {
+        while let Some(signal) = self.0.read_signal().context("cannot read a signal")? {
             asked += usize::from(signal.ssi_signo != Signal::SIGCHLD as u32);
         }
         Ok(asked)

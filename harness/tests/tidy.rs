@@ -402,8 +402,11 @@ fn paths_named_in(text: &str) -> Vec<String> {
         let ours = ALLOWED.iter().any(|(folder, _, _)| *folder == first)
             || [".ci", ".github", "results"].contains(&first);
         let plain = path.chars().all(|c| c.is_ascii_alphanumeric() || "._-/{},".contains(c));
-        let root_file =
-            !path.contains('/') && [".md", ".toml"].iter().any(|end| path.ends_with(end)) && plain;
+        // Our files at the top are capitalized; `squall.toml` and the like belong to the reader.
+        let root_file = !path.contains('/')
+            && path.starts_with(char::is_uppercase)
+            && [".md", "Cargo.toml"].iter().any(|end| path.ends_with(end))
+            && plain;
         if (ours && path.contains('/') && plain) || root_file {
             named.push(path.to_owned());
         }

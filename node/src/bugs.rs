@@ -115,7 +115,7 @@ bugs! {
         faults ["partition"], settings [];
     R10, Raft, "a follower does not check the term of the preceding log entry", breaks "log matching", source "willemt/raft 3fc7f32",
         faults ["partition", "kill"], schedule ["--fault-every", "600ms..1s", "--fault-for", "1s..2s"], settings [];
-    R11, Raft, "every append truncates the log after it, even without a conflict", breaks "committed entries are never lost", source "databendlabs/openraft 9540c904, 71a290cd",
+    R11, Raft, "a follower discards the log entries after each append, even if they do not conflict", breaks "committed entries are never lost", source "databendlabs/openraft 9540c904, 71a290cd",
         faults ["partition"], settings [];
     R13, Raft, "a follower adopts the leader's commit index even if their logs do not match", breaks "state machine safety", source "scylladb/scylladb#10578, #9965; willemt/raft 9de8af4",
         faults ["partition", "pause"], settings [];
@@ -129,13 +129,13 @@ bugs! {
         faults ["leader-hunt"], schedule ["--clients", "40", "--operation-timeout", "250ms"], settings ["--read-mode", "lease"];
     R18, Raft, "a leader keeps its lease while it transfers leadership", breaks "linearizable reads", source "tikv/tikv#1593",
         faults ["transfer"], settings ["--read-mode", "lease"];
-    R19, Raft, "a leadership confirmation is reused for a read that arrived later", breaks "linearizable reads", source "etcd-io/etcd#20418",
+    R19, Raft, "a leader serves a read using a leadership check that started before the read arrived", breaks "linearizable reads", source "etcd-io/etcd#20418",
         faults ["pause", "partition"], settings [];
     R20, Raft, "a retried command is applied twice", breaks "exactly-once semantics", source "Ongaro 2014, section 6.3",
         faults ["pause", "partition"], settings ["--workload", "counter", "--retry", "idempotent"];
     R22, Raft, "a snapshot's last index is one higher than the last entry it contains", breaks "state machine safety", source "RedisLabs/raft#49; RedisLabs/redisraft#43",
         faults ["kill"], settings ["--snapshot-every", "50"];
-    R23, Raft, "installing a snapshot keeps conflicting log entries that follow it", breaks "log matching", source "databendlabs/openraft 674e78aa, 21684bbd; eBay/NuRaft#185",
+    R23, Raft, "a node that installs a snapshot keeps later log entries that conflict with the snapshot", breaks "log matching", source "databendlabs/openraft 674e78aa, 21684bbd; eBay/NuRaft#185",
         faults ["partition", "pause"], settings ["--snapshot-every", "10", "--clients", "100", "--rate", "400"];
     R24, Raft, "installing a snapshot does not replace the state machine's contents", breaks "state machine safety", source "RedisRaft (Jepsen 2020)",
         faults ["partition", "kill"], settings ["--snapshot-every", "50"];
@@ -145,7 +145,8 @@ bugs! {
         faults ["partition", "pause"], settings [];
     R28, Raft, "a leader that steps down reports in-flight operations as failed", breaks "a failed operation never takes effect", source "RedisRaft (Jepsen 2020)",
         faults ["partition", "pause"], settings [];
-    R29, Raft, "a write is acknowledged when any entry commits at its index, regardless of term", breaks "an acknowledgement refers to the client's own entry", source "RedisRaft (Jepsen 2020)",
+    R29, Raft, "a write is acknowledged when its log index commits, even if an entry from another term \
+         replaced the write", breaks "a write is acknowledged only if its own log entry commits", source "RedisRaft (Jepsen 2020)",
         faults ["partition"], settings [];
     R30, Raft, "a second membership change starts before the first is committed", breaks "quorum intersection", source "Ongaro, raft-dev 2015; redpanda-data/redpanda#17675; databendlabs/openraft c8fccb22",
         faults ["membership", "partition"], schedule ["--fault-every", "200ms..500ms", "--fault-for", "300ms..900ms"], settings [];
@@ -171,7 +172,7 @@ bugs! {
         faults ["partition"], settings ["--workload", "list-append"];
     Q01, Quorum, "a coordinator counts its own replica twice", breaks "acknowledged writes are durable on W replicas", source "databendlabs/openraft#1802, adapted to a quorum store",
         faults ["partition"], settings [];
-    Q04, Quorum, "a read returns before its write-back (read repair) has finished", breaks "a read never returns an older value than an earlier read", source "palantir/cassandra#422; scylladb/scylladb#28125, as proposed",
+    Q04, Quorum, "a read returns before its write-back (read repair) has finished", breaks "a read never returns an older value than an earlier read", source "palantir/cassandra#422; a change proposed in scylladb/scylladb#28125",
         faults ["partition"], settings [];
     Q07, Quorum, "versions are plain counters, so two coordinators can assign the same version", breaks "each version identifies exactly one value", source "basho/riak_kv#1027",
         faults ["partition"], settings [];
@@ -201,9 +202,10 @@ bugs! {
 /// reports a false alarm.
 pub const HARMLESS: BugInfo = BugInfo {
     bug: Bug::C1,
-    what: "not a bug: a redundant check is removed",
+    what: "a harmless change, not a bug: the store skips a redundant check",
     breaks: "nothing",
-    source: "Squall's own control for false positives",
+    source: "a negative control added by Squall; any violation reported for this change is a false \
+         positive",
     faults: &["partition", "kill", "pause"],
     schedule: &[],
     settings: &[],

@@ -53,8 +53,8 @@ pub struct NodeArgs {
     /// Unix socket to notify of every trace line; the node waits for a response before it continues
     #[arg(long, value_name = "FILE")]
     pub trace_gate: Option<PathBuf>,
-    /// Number of node starts in the whole cluster so far, including this one; used to keep this
-    /// node's Lamport timestamps above those of all earlier starts
+    /// How many times any node of the cluster has been started, including this start. The node uses
+    /// it to make its Lamport timestamps higher than those from earlier starts
     #[arg(long, value_name = "COUNT", env = "SQUALL_START")]
     pub start: Option<u64>,
     /// Seed for reconnect delays and Raft election timeouts; random by default

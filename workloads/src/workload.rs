@@ -27,20 +27,20 @@ pub const WORKLOADS: &[WorkloadInfo] = &[
         name: "register",
         about: "reads, writes and compare-and-sets on single keys; every written value is unique, \
              and clients regularly switch to fresh keys",
-        model: "linearizable register, one key at a time (linearizability is a local property: \
-             Herlihy and Wing 1990, theorem 1)",
+        model: "linearizable register; each key is checked separately (sufficient by Herlihy and \
+             Wing 1990, theorem 1)",
     },
     WorkloadInfo {
         name: "counter",
         about: "increments and reads of counters; shows whether a retried operation is applied at \
              most once, at least once or exactly once (see --retry)",
-        model: "counter, one key at a time",
+        model: "counter; each key is checked separately",
     },
     WorkloadInfo {
         name: "set",
         about: "adds unique elements to sets and reads whole sets; every acknowledged element must \
              appear in all later reads",
-        model: "set, one key at a time",
+        model: "set; each key is checked separately",
     },
 ];
 

@@ -162,8 +162,8 @@ impl<'a> Coverage<'a> {
         }
         if n_unsearched > 0 {
             notes.push(format!(
-                "{} could match more than one write; the history is too large to try every order, \
-                 so such events were checked only by count and timing",
+                "{} in change feeds could match more than one write; the history is too large to \
+                 try every order, so only the number and timing of such events were checked",
                 events(n_unsearched)
             ));
         }

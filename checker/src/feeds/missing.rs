@@ -220,7 +220,8 @@ impl<'a> Missing<'a> {
         }
         if write.is_ambiguous {
             evidence.push(
-                "every event that matches this write is already accounted for by another write"
+                "every delivered event that could match this write is needed to explain a \
+                 different write"
                     .into(),
             );
         }

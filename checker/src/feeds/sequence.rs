@@ -346,7 +346,7 @@ impl<'a> Sequence<'a> {
         {
             let what = format!(
                 "disagrees with reads on the order of changes: {} had already taken effect, but a \
-                 later read still saw a change that precedes it in the feed",
+                 later read still returned a value that comes earlier in the feed",
                 self.change(event)
             );
             let evidence = vec![

@@ -173,8 +173,8 @@ fn out_of_bounds(
         format!("{}, but the counter cannot have had that value at that time", got(new))
     } else {
         format!(
-            "{}, which cannot be the value after that addition, and {}, which cannot be the value \
-             before that addition",
+            "{}, which cannot be the counter's new value, and {}, which cannot be the counter's \
+             previous value",
             got(new),
             got(old)
         )
@@ -188,8 +188,8 @@ fn out_of_bounds(
         what: "returned a value that it cannot have had",
         sentence,
         because: vec![
-            "additions must either all return the value after the addition or all return the \
-             value before it"
+            "either every addition must return the counter's new value, or every addition must \
+             return its previous value"
                 .into(),
         ],
         exhibits: exhibits.chain(bounds::others(additions, [&new.act, &old.act])).collect(),

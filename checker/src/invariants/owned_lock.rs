@@ -319,8 +319,8 @@ fn number_went_back(
             words.ended(older.1)
         ),
         because: vec![
-            "a store that rejects tokens below the highest one it has seen would reject the new \
-             owner"
+            "fencing tokens must increase; otherwise a store that checks them would reject the \
+             new owner's requests"
                 .to_owned(),
         ],
         exhibits: places.map(Exhibit::whole).collect(),

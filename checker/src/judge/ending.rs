@@ -66,7 +66,8 @@ fn not_confirmed(seen: Option<&SeenOnline>, confirmed: Confirmed) -> RuleFinding
     } else {
         (
             "does not confirm",
-            "one of the two checkers has a bug: please report it and attach this history",
+            "the online checker (during the run) and the offline checker (after it) disagree, \
+             which is a bug in Squall: please report it and attach this history",
         )
     };
     let message =

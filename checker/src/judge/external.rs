@@ -54,7 +54,7 @@ fn judge_reading(
     judgement.notes.extend(check.failure_with_effect.map(|index| {
         let line = history.operations[index].invoke_line();
         format!(
-            "the model allows failed operations to change the state, for example the operation on \
+            "the model lets a failed operation change the state; one example is the operation on \
              line {line}"
         )
     }));
@@ -80,8 +80,9 @@ fn errors_of_unknown_outcome(history: &History) -> Option<String> {
     let errors: Vec<String> = errors.iter().take(ERRORS_MAX).map(quoted).collect();
     (!errors.is_empty()).then(|| {
         format!(
-            "errors such as {} were treated as unknown outcomes, which the model does not have to \
-             explain; mark errors that are definite failures with `--fields fail=ERROR`",
+            "errors such as {} were treated as unknown outcomes, so the checker may assume that \
+             those operations never took effect; if an error means a definite failure, pass \
+             `--fields fail=ERROR`",
             errors.join(", ")
         )
     })

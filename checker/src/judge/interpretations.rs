@@ -110,9 +110,15 @@ pub(super) fn in_all_readings(
 ) -> Judgement {
     let undecided = |main: &Judgement, place: usize, other: &Judgement| {
         let differs = |flags: &[&'static str], than: &[&'static str]| {
-            let flags: Vec<&str> =
-                flags.iter().filter(|flag| !than.contains(flag)).copied().collect();
-            format!("`{}`", flags.join(" "))
+            // An interpretation that no option selects has a description in place of a flag.
+            let differing = flags.iter().filter(|flag| !than.contains(flag)).copied();
+            let (options, mut parts): (Vec<&str>, Vec<&str>) =
+                differing.partition(|flag| flag.starts_with("--"));
+            let quoted = format!("`{}`", options.join(" "));
+            if !options.is_empty() {
+                parts.push(&quoted);
+            }
+            if parts.is_empty() { "no extra options".to_owned() } else { parts.join(" and ") }
         };
         let one = (differs(flags[0], flags[place]), main);
         let two = (differs(flags[place], flags[0]), other);
@@ -212,8 +218,8 @@ fn judge_one(
             let what = "add or enqueue operations returned values that may or may not be the added \
                  elements (record only the element to avoid this)";
             let ways = [
-                ("the arguments as elements".to_owned(), &asked),
-                ("the return values as elements".to_owned(), &returned),
+                ("each operation's argument taken as the element".to_owned(), &asked),
+                ("each operation's return value taken as the element".to_owned(), &returned),
             ];
             undecided(what, &ways, asked.clone())
         }
@@ -416,7 +422,7 @@ fn judge_with_initial(
         _ if flag.is_empty() => {
             let what = "some values were read before any write of them was invoked (record the earlier \
                  writes too)";
-            let as_read = ("those values as the registers' initial values".to_owned(), &with);
+            let as_read = ("those values taken as the registers' initial values".to_owned(), &with);
             undecided(what, &[as_null, as_read], judgement.clone())
         }
         _ => undecided(

@@ -21,7 +21,8 @@ use crate::verdict::Verdict;
 pub(super) const RULE: &str = "isolation";
 
 /// Why a level is undecided if the judge does not say more.
-pub(super) const NO_ORDER: &str = "the order of too many writes is unknown";
+pub(super) const NO_ORDER: &str =
+    "there are too many writes whose order cannot be inferred from the reads";
 
 /// What these levels say, with the faults that were in force.
 pub(super) fn of_levels(judging: &Judging<'_>, levels: Levels, timeline: &Timeline) -> Judged {

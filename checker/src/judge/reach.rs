@@ -99,8 +99,9 @@ pub(super) fn past_the_clock_faults(timeline: &Timeline) -> Vec<String> {
                  Squall's clock interception"
             )),
             (n, _) => Some(format!(
-                "clock faults do not affect {node}{program}: it reads the clock through direct \
-                 system calls ({n} of the {} system calls observed)",
+                "clock faults do not affect {node}{program}: the program reads the clock through \
+                 direct system calls, which Squall does not intercept ({n} of the {} system calls \
+                 observed)",
                 watch.n_calls
             )),
         }

@@ -31,8 +31,8 @@ pub(super) fn findings(history: &History) -> Vec<RuleFinding> {
         findings.push(RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(more));
     }
     if findings.is_empty() && !history.operations.is_empty() {
-        let message = "for every key, later reads return each acknowledged value or a value that may have \
-             replaced it";
+        let message = "for every key, each acknowledged value appears in later reads, unless another write \
+             could have overwritten it";
         findings.push(RuleFinding::new(RULE, Verdict::Valid, message));
     }
     findings
@@ -77,7 +77,7 @@ fn told(history: &History, key: Option<KeyId>, flaw: &Flaw) -> RuleFinding {
             let value = Value::of(history, operation(write).argument);
             let message = format!(
                 "{value} was acknowledged but lost: a later read of {name} returned neither \
-                 {value} nor a value that may have replaced it"
+                 {value} nor a value that could have overwritten it"
             );
             let evidence = vec![
                 tell(history, "write", operation(write)),

@@ -76,7 +76,7 @@ pub(super) fn question(history: &History, given: &FieldNames) -> Option<RuleFind
         false => format!("{} and {last} do", names.join(", ")),
     };
     let message = format!(
-        "Squall does not know what {what}: it has built-in models for registers, sets, queues, \
+        "Squall does not know what {what}; its built-in models cover registers, sets, queues, \
          counters, locks, banks, logs, unique IDs and transactions"
     );
     let mut answers: Vec<String> = Vec::new();
@@ -88,8 +88,8 @@ pub(super) fn question(history: &History, given: &FieldNames) -> Option<RuleFind
     if answers.is_empty() {
         let items: Vec<String> = strangers.iter().map(|name| format!("…={name}")).collect();
         answers.push(format!(
-            "if Squall knows these operations under other names, type `{}`; `squall check --help` \
-             lists the names",
+            "if these are standard operations under different names, map them with `{}`; `squall \
+             check --help` lists the standard names",
             given.option_with(items)
         ));
     }

@@ -164,7 +164,9 @@ impl<'a, M: Model> Replay<'a, M> {
             }
             for touched in touched(self.model, &call) {
                 if *self.owners.entry(touched).or_insert(number) != number {
-                    return no("belongs to an object for which the proof has another order");
+                    return no(
+                        "belongs to an object that a different order in the proof already covers",
+                    );
                 }
             }
             let (invoked_ns, returned_ns) = interval(self.history, operation);

@@ -164,7 +164,8 @@ pub fn invalid(
         Certificate::Overlap { one, other } => {
             require(
                 check.side(&one)? != check.side(&other)?,
-                "the two sides of the certificate refer to the same value",
+                "the certificate must compare two different values, but it refers to the same \
+                 value twice",
             )?;
             require(
                 check.before(one.returned_first, other.began_last),
@@ -350,15 +351,16 @@ impl<'a> Check<'a> {
                 if self.happened(place, place).unwrap_or(false) { place } else { side.shown_by };
             require(
                 self.happened(place, from)?,
-                "the certificate does not show that an operation on one of its sides took effect",
+                "the certificate relies on an operation without showing that the operation took \
+                 effect",
             )?;
             let (steps, end) = self.back(from)?;
             let begins =
                 end == End::Write && steps.last().is_some_and(|step| step.write == side.write);
             require(
                 begins,
-                "an operation on one side of the certificate observed a value that does not \
-                 belong to that side",
+                "the certificate cites an operation as evidence for a value that the operation \
+                 did not observe",
             )?;
         }
         Ok((side.write, value))

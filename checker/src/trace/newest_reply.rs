@@ -148,9 +148,9 @@ fn check_write_back<'a>(
     if n_durable < settings.w {
         breaches.add(answer, move || {
             let message = format!(
-                "a get of key `{}` returned version {newest}, found in {n_holders} of its {} \
-                 replies, before a write-back had made that version durable on W={} replicas; it \
-                 was durable on {n_durable}",
+                "a get of key `{}` returned version {newest} too early: {n_holders} of its {} \
+                 replies had that version, and the write-back had made it durable on fewer than \
+                 W={} replicas (only {n_durable})",
                 done.key,
                 n_nodes(get.replies.iter()),
                 settings.w

@@ -57,7 +57,9 @@ pub(super) fn bisect(args: &BisectArgs) -> Result<u8> {
     let input = history_file::open(&args.input, &args.out)?;
     let broken = Broken::expected(&input, &args.history)?;
     let recalled = Recalled::of(&input, &args.history, &[])?;
-    recalled.left_out.iter().for_each(|what| stdout::note(&format!("incomplete replay: {what}")));
+    recalled.left_out.iter().for_each(|what| {
+        stdout::note(&format!("the replay differs from the original run: {what}"))
+    });
     let run = input.folder().map_or_else(|| args.input.clone(), |folder| folder.typed());
     let run = run.file_name().unwrap_or_default().display().to_string();
     let options = Options {

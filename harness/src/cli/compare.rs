@@ -26,21 +26,22 @@ pub(super) struct CompareArgs {
     #[arg(value_name = "CONFIGURATION")]
     settings: Vec<String>,
 
-    /// quorum: number of replicas of each key [default: 3]
+    /// For the `quorum` store: number of replicas of each key [default: 3]
     #[arg(long, value_name = "NUM")]
     n: Option<u32>,
 
-    /// quorum: number of replies that a read waits for, as a number or a range [default: 1..N]
+    /// For the `quorum` store: number of replies that a read waits for, as a number or a range
+    /// [default: 1..N]
     #[arg(long, value_name = "RANGE", value_parser = range)]
     r: Option<Range>,
 
-    /// quorum: number of acknowledgements that a write waits for, as a number or a range [default:
-    /// 1..N]
+    /// For the `quorum` store: number of acknowledgements that a write waits for, as a number or a
+    /// range [default: 1..N]
     #[arg(long, value_name = "RANGE", value_parser = range)]
     w: Option<Range>,
 
-    /// quorum: whether reads write the value back to a quorum before they return; `on,off` compares
-    /// both
+    /// For the `quorum` store: whether reads write the value back to a quorum before they return;
+    /// `on,off` compares both
     #[arg(
         long,
         value_name = "on|off",
@@ -50,11 +51,12 @@ pub(super) struct CompareArgs {
     )]
     write_back: Vec<Switch>,
 
-    /// quorum: the same as `--write-back off,on`
+    /// For the `quorum` store: the same as `--write-back off,on`
     #[arg(long, hide = true)]
     no_write_back_too: bool,
 
-    /// quorum: comma-separated versioning schemes to compare, such as `quorum,wall-clock`
+    /// For the `quorum` store: methods of assigning versions to writes (see `squall run --help`),
+    /// as a comma-separated list to compare, such as `quorum,wall-clock`
     #[arg(
         long,
         value_name = "SCHEMES",
@@ -64,8 +66,8 @@ pub(super) struct CompareArgs {
     )]
     versions: Vec<Versions>,
 
-    /// Comma-separated sets of faults to test each configuration under, one table row each. A set
-    /// is a fault profile, or fault kinds joined by `+`
+    /// Faults to test each configuration under, as a comma-separated list. Each item is a fault
+    /// profile, or fault kinds joined by `+`, and gets its own table row
     #[arg(long, value_name = "FAULTS", value_delimiter = ',', default_value = "none,storm")]
     profiles: Vec<String>,
 

@@ -31,8 +31,8 @@ pub(super) struct ExportArgs {
     #[arg(long, value_name = "FORMAT", value_enum, default_value = "edn")]
     format: Target,
 
-    /// EDN value to export for a register that was never written. Use it for Knossos, which does
-    /// not check reads that return nil
+    /// EDN value to export in place of nil for a register that was never written. Use it for
+    /// Knossos, which does not check reads that return nil
     #[arg(long, value_name = "VALUE", value_parser = edn_value)]
     absent: Option<EdnValue>,
 

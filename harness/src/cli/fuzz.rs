@@ -55,8 +55,8 @@ pub(super) struct FuzzArgs {
     #[arg(long, value_name = "I/N", requires = "seed")]
     shard: Option<String>,
 
-    /// Run everything in the simulator. By default, the simulator gets a fifth of the time for the
-    /// systems that it supports
+    /// Use only the simulator, and no real clusters. By default, a fifth of the time is spent in
+    /// the simulator, on the systems that it supports
     #[arg(long)]
     sim: bool,
 
@@ -64,8 +64,8 @@ pub(super) struct FuzzArgs {
     #[arg(long, hide = true)]
     guided: bool,
 
-    /// Directory of plans that failed or reached new behaviour. Plans from earlier campaigns are
-    /// rerun, and new ones are added
+    /// Directory that keeps, across campaigns, the plans that found a failure or increased
+    /// coverage. Squall reruns the plans in it and adds new ones
     #[arg(long, value_name = "DIR")]
     corpus: Option<PathBuf>,
 

@@ -25,8 +25,8 @@ fn way_in(pid: u32) -> String {
 fn lines(held: &Held, way_in: impl Fn(u32) -> Option<String>) -> Vec<String> {
     let mut lines = vec![
         held.why.clone(),
-        "all nodes are frozen, and active faults stay active; to open a shell on a node, run its \
-         command below as the user who started this run:"
+        "all nodes are frozen for inspection, and the current faults have not been healed; to \
+         open a shell on a node, run its command below as the user who started this run:"
             .into(),
     ];
     lines.extend(held.nodes.iter().map(|node| match way_in(node.init_pid) {

@@ -27,8 +27,8 @@ pub(super) fn check(plan: &Plan, live: bool) -> Result<()> {
                 "{} is an already running cluster, which Squall does not modify by default",
                 plan.system.name()
             ),
-            "add `--live` to let clients write keys that start with `squall-`, and to inject the \
-             faults that the cluster file defines",
+            "add `--live` to allow Squall to write keys that start with `squall-` and to inject \
+             the faults that the cluster file defines",
         )),
         (false, true) => Err(usage(
             format!(
@@ -38,7 +38,11 @@ pub(super) fn check(plan: &Plan, live: bool) -> Result<()> {
             "list the addresses of a running cluster in the `nodes` field of a cluster file",
         )),
         (true, true) if plan.schedule.iter().any(|injection| injection.when.is_some()) => {
-            Err(usage("with `--live`, a fault can start at a given time, but not on an event", ""))
+            Err(usage(
+                "`--live` does not support faults that are triggered by an event; give each fault \
+                 a start time",
+                "",
+            ))
         }
         (true, true) => check_rate(plan),
         (false, false) => Ok(()),
@@ -75,8 +79,8 @@ pub(super) fn record(plan: &Plan, out: &Path) -> Result<RunFolder> {
         end(&signals, &then)?;
     }
     let folder = RunFolder::create(out, plan.system.name(), plan.seed).map_err(results_error)?;
-    let root = std::fs::canonicalize(folder.root()).context("find the run directory")?;
-    std::fs::write(folder.plan(), plan.to_json()).context("write the plan")?;
+    let root = std::fs::canonicalize(folder.root()).context("cannot find the run directory")?;
+    std::fs::write(folder.plan(), plan.to_json()).context("cannot write the plan")?;
     let (mut child, mut lifeline) = start(&["__live".as_ref(), root.as_ref()])?;
     let ended = signals.wait_for(&mut child, |_| {
         // A broken pipe means that it is ending by itself.
@@ -95,7 +99,7 @@ pub(super) fn record(plan: &Plan, out: &Path) -> Result<RunFolder> {
     }
     let reason = if ended.interrupted { EndReason::Interrupted } else { EndReason::HarnessError };
     let why = format!("the recording process exited with {}", ended.status);
-    seal(&folder.history(), reason, &why).context("finalize the history")?;
+    seal(&folder.history(), reason, &why).context("cannot finalize the history")?;
     Ok(folder)
 }
 
@@ -132,7 +136,7 @@ fn start(words: &[&std::ffi::OsStr]) -> Result<(Child, std::process::ChildStdin)
     use std::os::unix::process::CommandExt;
     let mut command = Command::new("/proc/self/exe");
     command.args(words).stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0);
-    let mut child = spawn_unblocked(&mut command).context("start the run's process")?;
-    let lifeline = child.stdin.take().context("its input was asked to be a pipe")?;
+    let mut child = spawn_unblocked(&mut command).context("cannot start the run's process")?;
+    let lifeline = child.stdin.take().context("cannot open a pipe to the run's process")?;
     Ok((child, lifeline))
 }

@@ -19,8 +19,8 @@ pub(super) struct MaelstromArgs {
     #[arg(long, conflicts_with = "program")]
     client: bool,
 
-    /// Maelstrom workload whose messages are used for set operations. Nodes take this option from
-    /// the `client` command in the cluster file
+    /// Which Maelstrom protocol the nodes implement for adding to and reading a set. Specify this
+    /// option only in the cluster file's `client` command; the nodes get it from there
     #[arg(long, value_enum, default_value = "g-set", env = SET, hide_env = true)]
     set: client::SetKind,
 

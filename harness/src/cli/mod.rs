@@ -111,8 +111,8 @@ enum Verb {
     Sim(Flags<Box<sim::SimArgs>>),
     /// Run a fuzzing campaign: many runs with random settings and faults, and one verdict
     ///
-    /// Similar failures are grouped. The first failed run of each group, and every tenth one, is
-    /// rerun and minimized. These reruns take at most a fifth of the time.
+    /// Similar failures are grouped. In each group, Squall reruns and minimizes the first failed
+    /// run and every tenth one, using at most a fifth of the campaign time.
     Fuzz(Flags<fuzz::FuzzArgs>),
     /// Combine the results of `squall fuzz --shard` from several machines into one verdict
     Merge(Flags<fuzz::MergeArgs>),
@@ -122,7 +122,7 @@ enum Verb {
     Gate(Flags<gate::GateArgs>),
     /// Reproduce published bugs of released databases on this machine
     Demo(Flags<demo::DemoArgs>),
-    /// Measure how many of the bugs planted in the built-in stores Squall detects
+    /// Measure Squall's detection rate on bugs deliberately planted in its built-in stores
     Zoo(Flags<zoo::ZooArgs>),
     /// Run one node of a built-in store
     Node(Flags<squall_node::cli::NodeCommand>),

@@ -223,8 +223,8 @@ pub(super) fn verify(
     let name = HistoryName::of(history_path, history)?;
     if header.history != name {
         let what = format!(
-            "it was written for a history with {} bytes, {} operations and checksum {}, but `{}` \
-             has {} bytes, {} operations and checksum {}",
+            "the proof was written for a history with {} bytes, {} operations and checksum {}, \
+             but `{}` has {} bytes, {} operations and checksum {}",
             header.history.bytes,
             header.history.operations,
             shown(&header.history.fnv1a64),
@@ -266,8 +266,9 @@ fn replay_workloads(
     lines: &[(u64, String)],
 ) -> Result<(Verdict, String)> {
     let workloads = workloads(history).filter(|all| all.len() == lines.len() && !all.is_empty());
-    let workloads = workloads
-        .ok_or_else(|| wrong(path, 1, "its workloads do not match those of the history"))?;
+    let workloads = workloads.ok_or_else(|| {
+        wrong(path, 1, "the workloads in the proof do not match the workloads in the history")
+    })?;
     let section = |(number, line): &(u64, String)| {
         let said =
             |error| wrong(path, *number, &format!("cannot parse the proof of a workload: {error}"));
@@ -318,7 +319,12 @@ fn replay_one(
 ) -> Result<(Verdict, String)> {
     let Some(model) = ModelChoice::named(name) else {
         let all = all_of(history, begins_empty).ok_or_else(|| {
-            wrong(path, 1, "it covers transactions, but the history contains other operations")
+            wrong(
+                path,
+                1,
+                "the proof is about transactions, but the history contains other kinds of \
+                 operations",
+            )
         })?;
         let named = named.and_then(ModelChoice::named);
         let of_store = (named == Some(ModelChoice::Kv)).then_some(Level::STRICT_SERIALIZABLE);

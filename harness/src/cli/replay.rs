@@ -48,13 +48,14 @@ pub(super) struct ReplayArgs {
     #[arg(long)]
     until_fail: bool,
 
-    /// How to time and target the faults of the original run [default: recorded]
+    /// How to choose the timing and the target nodes when the original run's faults are injected
+    /// again [default: recorded]
     #[arg(long, value_name = "LEVEL", value_enum)]
     level: Option<Level>,
 
-    /// Verify a fix: run until the old failure rate is ruled out with 95 % confidence. RATE is
-    /// FAILURES/RUNS, such as 9/20 [default: the rate that `squall replay --runs` measured for this
-    /// run]
+    /// Verify a fix: rerun until enough runs have passed to rule out the old failure rate with 95 %
+    /// confidence. RATE is FAILURES/RUNS, such as 9/20 [default: the rate that `squall replay
+    /// --runs` measured for this run]
     #[arg(
         long,
         value_name = "RATE",
@@ -178,7 +179,9 @@ pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
         stdout::print(&plan.to_json());
         return Ok(exit::VALID);
     }
-    recalled.left_out.iter().for_each(|what| stdout::note(&format!("incomplete replay: {what}")));
+    recalled.left_out.iter().for_each(|what| {
+        stdout::note(&format!("the replay differs from the original run: {what}"))
+    });
     if level == Level::Simulator {
         let wanted = Broken::in_run(&input, &args.history)?;
         return levels::simulate(&plan, wanted.as_ref(), args.runs.unwrap_or(100));
@@ -210,7 +213,8 @@ pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
         let best = levels::best(&recalled.plan, &input, &args.history, &mut trials)?;
         let Some((level, plan)) = best else { return Ok(exit::INTERRUPTED) };
         stdout::note(&format!(
-            "selected the replay level {level}; measuring its failure rate with new runs"
+            "selected `--level {level}`; starting new runs to measure how often it reproduces the \
+             violation"
         ));
         again = Again { level, plan, signals: Some(trials.into_signals()), ..again };
     }
@@ -293,7 +297,10 @@ impl Again<'_> {
                 return Ok(if is_found { exit::INVALID } else { exit::INTERRUPTED });
             }
             let is_hit = seen.take(Left::by_last_run_in(&self.args.out), wanted.as_deref());
-            stdout::note(&format!("run {number} of {most}: {} with the violation", seen.hits));
+            stdout::note(&format!(
+                "run {number} of {most}: {} with the violation so far",
+                seen.hits
+            ));
             if is_hit && self.args.until_fail {
                 stdout::print(&format!("reproduced the violation in run {number}\n"));
                 return Ok(exit::INVALID);

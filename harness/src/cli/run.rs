@@ -231,7 +231,8 @@ pub(super) fn examined(args: &RunArgs, plan: &Plan) -> Result<Option<RunFolder>>
     if plan.system.settings().is_elsewhere() {
         return Err(usage(
             "the client self-test needs a cluster that Squall starts, but this one is already running",
-            "write a cluster file with `run` for the same store, and pass it to `squall doctor`",
+            "write a cluster file that starts the same store (with a `run` command), and pass it \
+             to `squall doctor`",
         ));
     }
     let mut plan = plan.clone();
@@ -273,7 +274,7 @@ fn record(
     let folder =
         RunFolder::create(&args.out, plan.system.name(), plan.seed).map_err(results_error)?;
     let root = std::fs::canonicalize(folder.root())
-        .with_context(|| format!("find {}", folder.root().display()))?;
+        .with_context(|| format!("cannot find {}", folder.root().display()))?;
     if root.to_str().is_none() {
         return Err(usage(
             format!("the path `{}` is not UTF-8", root.display()),
@@ -281,14 +282,14 @@ fn record(
         ));
     }
     std::fs::write(folder.plan(), plan.to_json())
-        .with_context(|| format!("write {}", folder.plan().display()))?;
+        .with_context(|| format!("cannot write {}", folder.plan().display()))?;
     // The inside starts what stands there.
     program.as_ref().map_or(Ok(()), |program| keep_program(&folder, program))?;
     stored::write(&folder.machine(), MACHINE, &Machine::here())
-        .with_context(|| format!("write {}", folder.machine().display()))?;
+        .with_context(|| format!("cannot write {}", folder.machine().display()))?;
     if let Some(upgrade) = args.upgrade.of(&plan.system)? {
         stored::write(&folder.upgrade(), UPGRADE_FORMAT, &upgrade)
-            .with_context(|| format!("write {}", folder.upgrade().display()))?;
+            .with_context(|| format!("cannot write {}", folder.upgrade().display()))?;
     }
     let keeper = Keeper::start(&plan.kinds(), &folder.name())?;
     let mut provided = keeper.as_ref().map(|keeper| keeper.provided().clone()).unwrap_or_default();
@@ -311,7 +312,7 @@ fn record(
     let usual = (program.is_none() && !args.only_record).then(|| examine_program(plan));
     let left = guardian.wait()?;
     folder.release_space();
-    image::users::give_back(&root).context("take ownership of the nodes' files")?;
+    image::users::give_back(&root).context("cannot take ownership of the nodes' files")?;
     if let Some(Err(error)) = keeper.map(Keeper::end) {
         stdout::note(&format!("{error:#}"));
     }
@@ -334,7 +335,7 @@ fn record(
     // An inside that could not write its own end left a prefix, which is judged for what it is.
     let reason =
         if left.ended.interrupted { EndReason::Interrupted } else { EndReason::HarnessError };
-    seal(&folder.history(), reason, &why).context("finalize the history")?;
+    seal(&folder.history(), reason, &why).context("cannot finalize the history")?;
     Ok(folder)
 }
 
@@ -356,7 +357,7 @@ fn with_what_served(program: Program, folder: &RunFolder, plan: &Plan) -> Progra
 
 fn keep_program(folder: &RunFolder, program: &Program) -> Result<()> {
     stored::write(&folder.program(), PROGRAM_FORMAT, program)
-        .with_context(|| format!("write {}", folder.program().display()))
+        .with_context(|| format!("cannot write {}", folder.program().display()))
 }
 
 /// Says which faults this machine leaves out: a line for each reason.

@@ -39,8 +39,8 @@ pub(super) struct ShrinkArgs {
     #[arg(long, value_name = "NUM", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: Option<u8>,
 
-    /// quorum, raft: run in the simulator, which completes many runs per second. Faults that it
-    /// cannot simulate are omitted
+    /// For the `quorum` and `raft` stores: run in the simulator, which completes many runs per
+    /// second. Faults that it cannot simulate are omitted
     #[arg(long, conflicts_with = "program")]
     simulator: bool,
 
@@ -80,7 +80,9 @@ pub(super) fn shrink(args: &ShrinkArgs) -> Result<u8> {
     let input = history_file::open(&args.input, &args.out)?;
     let broken = Broken::expected(&input, &args.history)?;
     let mut recalled = Recalled::of(&input, &args.history, &args.with)?;
-    recalled.left_out.iter().for_each(|what| stdout::note(&format!("incomplete replay: {what}")));
+    recalled.left_out.iter().for_each(|what| {
+        stdout::note(&format!("the replay differs from the original run: {what}"))
+    });
     if args.simulator {
         sim::check(&recalled.plan).map_err(|why| usage(why, "remove `--simulator`"))?;
         let refusals = sim::refusals(&recalled.plan);

@@ -28,13 +28,14 @@ pub(super) struct ZooArgs {
     #[arg(long, value_name = "NUM")]
     runs: Option<u32>,
 
-    /// Stop once every bug has been found and every control (a store without a planted bug) has
-    /// been run
+    /// Stop once all planted bugs have been found and each bug-free store (the check for false
+    /// positives) has been tested
     #[arg(long)]
     until_found: bool,
 
-    /// In every second run of a bug, use the faults and client options that `squall list bugs`
-    /// suggests for it. By default, all bugs are tested under the same faults
+    /// Make the bugs easier to find: half of the runs for each bug use the faults and client
+    /// options that `squall list bugs` suggests for it. By default, all bugs are tested under the
+    /// same faults
     #[arg(long)]
     hints: bool,
 
@@ -46,8 +47,8 @@ pub(super) struct ZooArgs {
     #[arg(long, value_name = "NUM")]
     seed: Option<u64>,
 
-    /// First run each bug and each bug-free control this many times in the simulator. These results
-    /// get a separate column and do not count towards the score
+    /// Before the real runs, test each planted bug and each bug-free store this many times in the
+    /// simulator. These results get a separate column and do not count towards the score
     #[arg(long, value_name = "NUM", default_value_t = 0)]
     simulated: u32,
 

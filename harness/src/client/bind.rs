@@ -9,15 +9,16 @@ use serde::{Deserialize, Serialize};
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Bind {
-    /// Client i always uses node i mod n, so minority sides of a partition are tested too.
+    /// Each client always uses the same node (client i uses node i mod n), so the minority side of
+    /// a partition is tested too.
     #[default]
     Node,
-    /// The next node after each failure.
+    /// Switch to the next node after each failed operation.
     Any,
-    /// The node that says it is the leader; without one, the next node.
+    /// Use the node that reports itself as the leader; if there is no leader, try the next node.
     Leader,
-    /// The node that the last refusal named, else the next one. Every other client stays after a
-    /// timeout, so an old leader that does not know of the new one keeps some clients; and every
-    /// fifth stays at its node whatever happens, so both sides of a cut have some.
+    /// After a failed operation, follow the redirect to the leader, or else try the next node. Half
+    /// of the clients do not switch after a timeout, so a deposed leader still gets requests. One
+    /// client in five never switches, so both sides of a partition get requests.
     Follow,
 }

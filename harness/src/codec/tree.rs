@@ -241,8 +241,8 @@ impl<'de> Deserializer<'de> for Node<'_> {
 fn counted(fields: usize) -> String {
     let found = if fields == 0 { "none" } else { "several" };
     format!(
-        "expected exactly one field here, found {found}: an injection takes one fault, a `when` \
-         takes one event, and a target takes one selector"
+        "expected exactly one field here, found {found}: specify one fault per injection, one \
+         event per `when`, and one node selector per target"
     )
 }
 

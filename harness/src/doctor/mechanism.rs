@@ -66,7 +66,7 @@ catalogue! {
     /// refuse late.
     UserNamespace = "user-namespace", OneForIsolation, "run in a sandbox, without changing the host";
     /// Namespaces without a user namespace: root's fall-back.
-    PlainNamespaces = "plain-namespaces", OneForIsolation, "root's sandbox, without user namespaces";
+    PlainNamespaces = "plain-namespaces", OneForIsolation, "a sandbox for the root user, without user namespaces";
     /// Mount, uts and ipc namespaces, with a bind mount made inside.
     PrivateMounts = "private-mounts", Required, "mounts that only the run can see";
     /// mount_setattr(AT_RECURSIVE, RDONLY), Linux 5.12.
@@ -97,11 +97,11 @@ catalogue! {
     /// A VXLAN device with a peer, in an own network namespace.
     Vxlan = "vxlan", Optional, "an overlay network between nodes";
     /// The NFQUEUE target, and a queue bound to a socket.
-    Nfqueue = "nfqueue", Optional, "degraded links on `--network kernel` without netem";
+    Nfqueue = "nfqueue", Optional, "link faults on `--network kernel` if netem is missing";
     /// A TUN interface with virtio headers in an own network namespace.
     Tun = "tun", Optional, "all link faults, on `--network switch`";
     /// The netem queueing discipline.
-    Netem = "netem", Optional, "degraded links on `--network kernel`";
+    Netem = "netem", Optional, "link faults on `--network kernel`";
     /// The token bucket filter.
     Tbf = "tbf", Optional, "bandwidth limits on `--network kernel`";
     /// The hierarchical token bucket.

@@ -266,7 +266,7 @@ fn make_at(
         return Err(usage(
             "the run ends before the requested time",
             format!(
-                "choose an earlier time: the run lasts {:.1} s, counted from the first operation",
+                "choose an earlier time, measured from the first operation; the run lasts {:.1} s",
                 recording.took_ms as f64 / 1e3
             ),
         ));
@@ -307,7 +307,7 @@ fn forget_log(devices: &Path) -> Result<()> {
     // The other state stands further on, within the log that was played.
     let (_, first) = places
         .min_by_key(|(offset, _)| *offset)
-        .context("the VM snapshot has no position in a replay log")?;
+        .context("cannot find the replay log offset in the VM snapshot")?;
     bytes[first].fill(0);
     fs::write(devices, bytes)?;
     Ok(())

@@ -199,7 +199,10 @@ fn take_away(
         return Ok(());
     }
     if matches!(gone, b"" | b"." | b"..") {
-        bail!("the whiteout entry does not name a file to remove");
+        bail!(
+            "a whiteout entry (deletion marker) in the image layer does not name the file to \
+             delete"
+        );
     }
     let path = folder.join(std::ffi::OsStr::from_bytes(gone));
     if own.contains(&path) { empty(tree, &path, own) } else { tree.remove(&path) }

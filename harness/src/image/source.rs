@@ -156,8 +156,8 @@ fn of_engine(cache: &Cache, name: &str) -> Result<Unpacked> {
             ),
         ),
         None => usage(
-            "no file has this name, and neither `docker` nor `podman` is installed to look it up \
-             as an image name",
+            "no such file exists, and Squall cannot look for an image of this name because \
+             neither `docker` nor `podman` is installed",
             format!(
                 "on a machine that has the image, run `docker save {name} -o image.tar`, then \
                  specify that file"

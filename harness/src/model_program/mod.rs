@@ -88,10 +88,9 @@ impl<'a> ModelProgram<'a> {
                 (format!("printed a line of more than {} MiB", process::LINE_MAX >> 20), PROTOCOL)
             }
             Failure::Unread => ("responded without reading its input".to_owned(), PROTOCOL),
-            Failure::Surplus(text) => (
-                format!("printed more lines than it received requests: `{}`", quoted(&text)),
-                PROTOCOL,
-            ),
+            Failure::Surplus(text) => {
+                (format!("printed more than one line per request: `{}`", quoted(&text)), PROTOCOL)
+            }
             Failure::Malformed { answer, why } => {
                 (format!("responded with `{}`, but {why}", quoted(&answer)), PROTOCOL)
             }

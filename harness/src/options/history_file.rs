@@ -82,14 +82,14 @@ pub(crate) struct MeaningArgs {
     #[arg(long, value_name = "VALUE", value_parser = edn_value, help_heading = "History file")]
     init: Option<EdnValue>,
 
-    /// Whether to order events by their timestamps or by their lines in the file [default:
+    /// Whether to order events by their timestamps or by their position in the file [default:
     /// whichever the file provides; both are tried if they disagree]
     #[arg(long, value_name = "time|lines", value_enum, help_heading = "History file")]
     order: Option<By>,
 
     /// Map Squall's field and operation names to the names used in the file, where Squall does not
     /// recognize them: time=t_ns,process=worker,write=set,ttl=lifetime,ignore=trace_id
-    #[arg(long, value_name = "OURS=THEIRS,…", help_heading = "History file")]
+    #[arg(long, value_name = "NAME=NAME_IN_FILE,…", help_heading = "History file")]
     fields: Vec<FieldNames>,
 
     /// Whether `1`, `1.0`, `"1"` and `[1]` count as the same value [default: both interpretations

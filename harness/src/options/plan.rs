@@ -43,7 +43,7 @@ use crate::systems::{SystemPlan, quorum, raft};
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct PlanArgs {
     /// Store to test: the path of a cluster file, or a name from `squall list systems` [default:
-    /// ./squall.toml if it exists, otherwise quorum]
+    /// ./squall.toml if it exists, otherwise the built-in `quorum` store]
     #[arg(value_name = "SYSTEM")]
     system: Option<String>,
 
@@ -90,8 +90,8 @@ pub(crate) struct PlanArgs {
     flush_after_setup: bool,
 
     /// Network back end: `kernel` degrades links with netem or an emulation of it; `switch` is a
-    /// user-space switch that supports every link fault [default: the first that can run the plan
-    /// on this machine, in the order kernel, switch, kernel with NFQUEUE]
+    /// user-space switch that supports every link fault [default: Squall tries kernel, switch, then
+    /// kernel with NFQUEUE, and uses the first that supports the plan on this machine]
     #[arg(long, value_name = "NAME", value_parser = parse_network, help_heading = "Network")]
     network: Option<NetworkKind>,
 
@@ -101,8 +101,8 @@ pub(crate) struct PlanArgs {
     pcap: bool,
 
     /// Workload that the clients run; see `squall list workloads` [default: for a cluster file, the
-    /// workloads that it declares; for quorum and raft, mixed, unless an option such as `--clients`
-    /// or `--reads` changes the load; otherwise register]
+    /// workloads that it declares; for the built-in stores, `mixed`, unless a load option such as
+    /// `--clients` or `--reads` is given; otherwise `register`]
     #[arg(long, value_name = "NAME", help_heading = "Clients")]
     workload: Option<String>,
 
@@ -120,8 +120,8 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().clients_per_key, help_heading = "Clients")]
     clients_per_key: u32,
 
-    /// Total operations per second across all clients; with 0, each client sends its next operation
-    /// as soon as it gets a response
+    /// Total operations per second across all clients; 0 means no limit: each client sends its next
+    /// operation as soon as it gets a response
     #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().rate, help_heading = "Clients")]
     rate: u32,
 
@@ -134,8 +134,8 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "NUM", help_heading = "Clients")]
     ops_per_key: Option<u32>,
 
-    /// Number of keys per group of clients that stay in use for the whole fault phase. These keys
-    /// reveal data loss that only becomes visible seconds after a fault
+    /// Number of long-lived keys per group of clients. These keys are used throughout the fault
+    /// phase, to detect data loss that only becomes visible seconds after a fault
     #[arg(long, value_name = "NUM", default_value_t = LASTING_KEYS_USUAL, help_heading = "Clients")]
     lasting_keys: u32,
 
@@ -143,13 +143,13 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "PERCENT", default_value_t = workloads::Options::default().reads_percent, help_heading = "Clients")]
     reads: u32,
 
-    /// register workload: percentage of updates that are compare-and-set operations instead of
-    /// plain writes
+    /// For the `register` workload: percentage of updates that are compare-and-set operations
+    /// instead of plain writes
     #[arg(long, value_name = "PERCENT", default_value_t = 0, help_heading = "Clients")]
     cas: u32,
 
-    /// register workload: percentage of updates that are deletes. Supported by quorum, and by
-    /// client programs that implement `delete`
+    /// For the `register` workload: percentage of updates that are deletes. Supported by the
+    /// `quorum` store, and by client programs that implement `delete`
     #[arg(long, value_name = "PERCENT", default_value_t = 0, help_heading = "Clients")]
     deletes: u32,
 
@@ -161,7 +161,8 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_time_ms, help_heading = "Clients")]
     operation_timeout: u64,
 
-    /// Which node a client sends its operations to [default: node; raft: follow]
+    /// Which node a client sends its operations to [default: `follow` for the `raft` store,
+    /// otherwise `node`]
     #[arg(long, value_name = "POLICY", value_enum, help_heading = "Clients")]
     bind: Option<Bind>,
 
@@ -169,54 +170,57 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "NUM", help_heading = "System")]
     nodes: Option<u32>,
 
-    /// raft, etcd: number of spare nodes that membership faults can add to the cluster. Spares are
-    /// numbered after the initial members and start when first needed [default: as many as the
-    /// fault schedule can use, up to 4]
+    /// For the `raft` and `etcd` stores: number of spare nodes that membership faults can add to
+    /// the cluster. Spares are numbered after the initial members and start when first needed
+    /// [default: as many as the fault schedule can use, up to 4]
     #[arg(long, value_name = "NUM", help_heading = "System", value_parser = clap::value_parser!(u32).range(..=i64::from(SPARES_MAX)))]
     spares: Option<u32>,
 
-    /// quorum: number of replicas of each key [default: 3, or all nodes if there are fewer]
+    /// For the `quorum` store: number of replicas of each key [default: 3, or all nodes if there
+    /// are fewer]
     #[arg(long, value_name = "NUM", help_heading = "System")]
     n: Option<u32>,
 
-    /// quorum: number of replies that a read waits for [default: a majority of N]
+    /// For the `quorum` store: number of replies that a read waits for [default: a majority of N]
     #[arg(long, value_name = "NUM", help_heading = "System")]
     r: Option<u32>,
 
-    /// quorum: number of durable acknowledgements that a write waits for [default: a majority of N]
+    /// For the `quorum` store: number of durable acknowledgements that a write waits for [default:
+    /// a majority of N]
     #[arg(long, value_name = "NUM", help_heading = "System")]
     w: Option<u32>,
 
-    /// quorum: disable write-back, so that a read returns before the value it read is durable on a
-    /// quorum
+    /// For the `quorum` store: disable write-back, so that a read returns before the value it read
+    /// is durable on a quorum
     #[arg(long, help_heading = "System")]
     no_write_back: bool,
 
-    /// quorum: how a coordinator chooses the version of a write [default: quorum]
+    /// For the `quorum` store: how a coordinator chooses the version of a write [default: quorum]
     #[arg(long, value_name = "SCHEME", value_enum, help_heading = "System")]
     versions: Option<quorum::Versions>,
 
-    /// quorum: shift a node's wall clock by this many milliseconds; can be repeated
+    /// For the `quorum` store: shift a node's wall clock by this many milliseconds; can be repeated
     #[arg(long, value_name = "NODE=MS", value_parser = parse_offset, help_heading = "System")]
     clock_offset: Vec<(String, i64)>,
 
     #[command(flatten)]
     extras: Extras,
 
-    /// raft: how reads are served [default: read-index]
+    /// For the `raft` store: how reads are served [default: read-index]
     #[arg(long, value_name = "MODE", value_enum, help_heading = "System")]
     read_mode: Option<raft::Reads>,
 
-    /// raft: number of log entries between snapshots [default: 1000]
+    /// For the `raft` store: number of log entries between snapshots [default: 1000]
     #[arg(long, value_name = "NUM", help_heading = "System")]
     snapshot_every: Option<u32>,
 
-    /// quorum, raft: enable a planted bug; see `squall list bugs`. Requires a build with the Cargo
-    /// feature `bugs`
+    /// For the `quorum` and `raft` stores: enable a planted bug; see `squall list bugs`. Requires a
+    /// build with the Cargo feature `bugs`
     #[arg(long, value_name = "ID", help_heading = "System")]
     bug: Option<Bug>,
 
-    /// etcd: use serializable reads, which a single member serves locally and which may be stale
+    /// For etcd: use serializable reads, which a single member serves locally and which may be
+    /// stale
     #[arg(long, help_heading = "System")]
     serializable: bool,
 
@@ -464,8 +468,8 @@ pub(crate) fn say_doubts(plan: &Plan) {
     }
     if let Some(without_ms) = without_majority_ms(plan) {
         stdout::note(&format!(
-            "no majority of nodes is up and connected for {without_ms} ms of the {} ms fault \
-             phase, so this run may be inconclusive",
+            "for {without_ms} ms of the {} ms fault phase, the faults leave no majority of nodes \
+             up and connected, so this run may be inconclusive",
             plan.timing.storm_ms
         ));
     }

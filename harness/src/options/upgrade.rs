@@ -20,8 +20,8 @@ pub(crate) struct UpgradeArgs {
     #[arg(long, value_name = "PATH")]
     pub(crate) upgrade_from: Option<PathBuf>,
 
-    /// quorum: enable a planted upgrade bug in which the new version writes values to a field that
-    /// the old version drops. Requires a build with the Cargo feature `bugs`
+    /// For the `quorum` store: enable a planted upgrade bug in which the new version writes values
+    /// to a field that the old version drops. Requires a build with the Cargo feature `bugs`
     #[arg(long, requires = "upgrade_from")]
     schema_bug: bool,
 }

@@ -81,13 +81,13 @@ impl Injection {
         }
         match &self.when {
             None if asks.source => {
-                Err("the target `source` means the node that triggered the fault, but the fault \
-                     has no trigger; add a `when`, or change the target"
+                Err("the fault targets `source` (the node that triggered it) but has no trigger; \
+                     add a `when` field, or change the target"
                     .into())
             }
             Some(When::Operations { .. }) if asks.source => {
-                Err("the target `source` means the node that triggered the fault, but the trigger \
-                     `operations` is not tied to a node; change the target"
+                Err("the fault targets `source` (the node that triggered it), but the trigger \
+                     `operations` does not occur on a specific node; change the target"
                     .into())
             }
             _ => Ok(()),

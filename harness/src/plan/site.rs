@@ -82,12 +82,12 @@ impl Plan {
         if self.has_bad_links() {
             let has = [
                 (self.balancer, "balancer", "behind a load balancer"),
-                (self.overlay.is_some(), "overlay", "below an overlay network"),
+                (self.overlay.is_some(), "overlay", "that carry an overlay network"),
             ];
             if let Some((_, what, place)) = has.iter().find(|(has, ..)| *has) {
                 return Err(format!(
-                    "`{what}`: links {place} can only be cut (`partition`), not degraded; remove \
-                     {}. All faults work except `region-slow` and those in `--faults links`",
+                    "`{what}`: links {place} can be cut (`partition`) but not degraded; remove \
+                     {}. The unsupported faults are `region-slow` and the group `--faults links`",
                     self.kinds_of_bad_links().join(", ")
                 ));
             }

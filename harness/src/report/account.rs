@@ -36,10 +36,10 @@ fn writes(workloads: &[WorkloadAccount]) -> String {
         _ if n_changed == 0 => writes,
         _ if are_all(ObjectKind::Unreadable) => changed,
         0 if workloads.iter().any(|workload| workload.objects == ObjectKind::Unreadable) => {
-            format!("{changed}, all except the locks read at the end")
+            format!("{changed}; the final reads covered every object except the locks")
         }
-        0 if n_changed == 1 => format!("{changed}, read at the end"),
-        0 => format!("{changed}, all {noun}s read at the end"),
-        _ => format!("{changed}, {} not read at the end", count(n_unread)),
+        0 if n_changed == 1 => format!("{changed}, covered by the final reads"),
+        0 => format!("{changed}, all {noun}s covered by the final reads"),
+        _ => format!("{changed}, {} not covered by the final reads", count(n_unread)),
     }
 }

@@ -169,8 +169,8 @@ impl Watcher {
         let Some(said_ns) = said_ns else { return };
         let key = violation.key.as_deref().unwrap_or_default();
         self.switch.stop(Stop::Violation(format!(
-            "key `{}` is not linearizable (detected online, {} ms after the operation that proved \
-             it)",
+            "key `{}` is not linearizable (detected online, {} ms after the operation that \
+             revealed the violation)",
             visible(key, KEY_CHARS_MAX),
             said_ns.saturating_sub(violation.completed_ns).div_ceil(1_000_000)
         )));

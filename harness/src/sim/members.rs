@@ -107,7 +107,8 @@ impl<S: Store> Play<'_, S> {
             changing: standing.changing,
         };
         if request.holds(&name, &list) {
-            question.said = format!("the leader {name} reports the requested state");
+            question.said =
+                format!("the leader {name} reports that the requested change is in effect");
             return self.request_ends(number, true);
         }
         let Some(body) = body_of(&request.rest(&list)) else {

@@ -35,15 +35,15 @@ const WALL_NS: &str = "wall_ns";
 /// What `squall list systems` says.
 pub(super) const INFO: SystemInfo = SystemInfo {
     name: "quorum",
-    about: "Squall's built-in leaderless store: consistent hash ring, N replicas, read and write \
-         quorums R and W, write-back on reads",
+    about: "Squall's built-in leaderless store: each key has N replicas on a consistent hash ring, \
+         with read and write quorums R and W and read repair (write-back)",
     expected: &[
         ("(default: --n 3 --r 2 --w 2)", "valid"),
         ("--r 1 --w 1", "invalid"),
         (
             "--r 3 --w 1",
-            "invalid, although R+W>N: when a write looks up the latest version, it can miss an \
-             earlier write that reached only one replica",
+            "invalid, although R+W>N: a write can get too low a version, because its version \
+             lookup can miss an earlier write that reached only one replica",
         ),
         ("--versions coordinator-local", "invalid"),
         (
@@ -58,23 +58,26 @@ pub(super) const INFO: SystemInfo = SystemInfo {
         ("--versions hlc --version-read", "valid, even with clock skew"),
         (
             "--versions vector",
-            "valid under a multi-value model: a read returns a set of values, and later reads \
-             must contain each acknowledged value or a value that replaced it",
+            "valid under a multi-value model: a read returns a set of concurrent values, which \
+             must include every acknowledged write or a write that superseded it",
         ),
         ("--versions vector --r 1 --w 1", "invalid"),
         ("--digest-reads", "valid"),
         (
             "--anti-entropy-ms 0, --no-hints",
-            "valid: anti-entropy and hints only bring replicas up to date, and do not count \
-             towards R or W",
+            "valid: anti-entropy and hinted handoff only bring replicas up to date, and do not \
+             count towards the quorums R and W",
         ),
-        ("--reaping safe (default), never", "valid, also with --deletes"),
+        ("--reaping safe (default) or --reaping never", "valid, also with --deletes"),
         (
             "--reaping grace --deletes 20",
             "invalid in some runs: removing a tombstone after a fixed time can resurrect the \
              deleted value",
         ),
-        ("--no-write-back", "invalid in some runs; hints and anti-entropy make violations rarer"),
+        (
+            "--no-write-back",
+            "invalid in some runs; hinted handoff and anti-entropy make violations rarer",
+        ),
     ],
     fault_model: "crashes, pauses, any network fault, power loss, disk errors (the node exits), wall-clock \
          skew unless versions come from the wall clock; membership is fixed during a run",
@@ -221,7 +224,8 @@ impl SystemSettings for Settings {
             Versions::Hlc => !self.extras.version_read,
             Versions::Quorum | Versions::CoordinatorLocal | Versions::Vector => false,
         };
-        (by_clock && fault == Mechanism::Clocks).then_some("its versions come from the wall clock")
+        (by_clock && fault == Mechanism::Clocks)
+            .then_some("it orders writes by wall-clock timestamps")
     }
 
     fn validate(&self) -> Result<(), String> {

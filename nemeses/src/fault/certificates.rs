@@ -39,7 +39,7 @@ impl Family for Certificates {
         let has_expired = |node: &str| scene.now.expired.contains(node);
         let unfit = |node: &str| {
             unless_down_or_paused(scene.now)(node)
-                .or_else(|| has_expired(node).then_some("already without a valid certificate"))
+                .or_else(|| has_expired(node).then_some("already using an expired certificate"))
         };
         let nodes = self.target.settle(scene, unfit)?;
         let state = State { expired: nodes.iter().cloned().gather(), ..State::default() };

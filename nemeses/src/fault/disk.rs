@@ -154,9 +154,12 @@ fn why_not_also(now: &Trouble, trouble: &Trouble) -> Option<&'static str> {
     } else if trouble.may_end_a_node() && now.lies() {
         // The end of a lie is a power cut, and its proof needs bytes; and damage is done to durable
         // bytes, of which such a disk has no new ones.
-        Some("on a disk that ignores fsync, so no other disk fault could be verified there")
+        Some(
+            "using a disk that ignores fsync, which prevents Squall from verifying another disk \
+             fault",
+        )
     } else {
-        (both == *now).then_some("already affected at least as badly by another disk fault")
+        (both == *now).then_some("already affected by an equal or more severe disk fault")
     }
 }
 

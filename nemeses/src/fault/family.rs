@@ -155,7 +155,7 @@ pub(super) trait Family {
         let Some(target) = self.target() else { return Ok(()) };
         match target.several().filter(|_| !self.takes_several()) {
             Some(word) => Err(format!(
-                "a `{word}` is several nodes, but a `{}` fault can target only one",
+                "the target `{word}` selects several nodes, but a `{}` fault can target only one",
                 self.info().name
             )),
             None => check_choice(target, nodes),

@@ -16,9 +16,9 @@ use crate::world::State;
 
 pub(super) const PARTITION: FaultInfo = FaultInfo {
     name: "partition",
-    about: "partition the network: split it into halves, form a ring of overlapping majorities or a \
-         bridge, cut one direction only, isolate one node, or separate a coordinator from its \
-         replicas",
+    about: "partition the network in one of these ways: two halves, a ring of overlapping \
+         majorities, a bridge, a one-way cut, one isolated node, or a coordinator cut off from \
+         its replicas",
     needs: &[],
     nodes_min: 2,
     mechanism: Mechanism::Cuts,

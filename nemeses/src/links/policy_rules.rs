@@ -162,8 +162,8 @@ fn switch_off_reverse_path_filter(interfaces: &Path) -> Result<()> {
             let _ = std::fs::write(&setting, "0");
             if !is_off() {
                 return Err(Error::Unusable(format!(
-                    "{} is not 0 and cannot be changed, so a one-way partition would block both \
-                     directions",
+                    "cannot set {} to 0; with reverse path filtering on, a one-way partition \
+                     would block both directions",
                     setting.display()
                 )));
             }

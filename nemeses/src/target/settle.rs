@@ -67,8 +67,8 @@ impl TargetChoice {
             TargetChoice::Source => match &roles.source {
                 Some(source) => fit(source, "source"),
                 None => Err(Skipped(
-                    "the fault targets the node on which its trigger occurred, but it was not \
-                     triggered by an event on a node"
+                    "the fault targets the node that triggered it, but no node triggered this \
+                     fault"
                         .into(),
                 )),
             },

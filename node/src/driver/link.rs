@@ -154,7 +154,10 @@ pub(super) fn check_greeting<M>(
         .filter(|_| greeting.node != shared.greeting.node)
         .ok_or_else(stranger)?;
     if expected.is_some_and(|expected| expected != peer) {
-        return Err(format!("`{}` responded at the address of a different member", greeting.node));
+        return Err(format!(
+            "expected a different member at this address, but `{}` responded",
+            greeting.node
+        ));
     }
     if greeting.layout != shared.greeting.layout {
         return Err(format!(

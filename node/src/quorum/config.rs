@@ -151,8 +151,7 @@ impl QuorumConfig {
         if self.version_read && self.versions != VersionScheme::Hlc {
             let scheme = self.versions.name();
             return Err(format!(
-                "--version-read requires --versions hlc; with `{scheme}`, the scheme itself \
-                 determines whether a put reads versions first"
+                "--version-read works only with --versions hlc, not with --versions {scheme}"
             ));
         }
         if self.call_timeout_ms == 0 || self.op_timeout_ms == 0 {

@@ -176,10 +176,11 @@ impl RaftCore {
         let member = self.member();
         let node = self.config.nodes.name(self.config.me);
         let reason = format!(
-            "`{from}` knows member `{member}` with other data, so this node's data directory is new \
-             or belongs to another member; a member that lost its data has also lost its votes, \
-             so start this node with an empty data directory, --join and a new --member \
-             {node}.NUMBER, then add that member to the cluster"
+            "this node's data directory is new or belongs to another member: `{from}` knows \
+             member `{member}` with a different data directory. A member that lost its data has \
+             also lost its votes and must rejoin under a new ID: start this node with an empty \
+             data directory, --join and a new --member {node}.NUMBER, then add that member to the \
+             cluster"
         );
         self.is_stopped = true;
         step.effects.push(Effect::Stop { reason });

@@ -68,7 +68,8 @@ impl RaftCore {
                     client,
                     Outcome::failed(
                         "refused",
-                        "an addition would give a negative or invalid number",
+                        "an `add` step in the transaction would produce a negative or invalid \
+                         number",
                     ),
                 );
             }

@@ -243,7 +243,7 @@ impl<'a> Fields<'a> {
                 _ => return Err(wrong("a value has an unknown type tag")),
             };
             if extent.bytes > bytes_max {
-                return Err(wrong("a value expands to far more than the size of the file"));
+                return Err(wrong("a decoded value would be far larger than the file itself"));
             }
             if extent.depth > DEPTH_MAX {
                 return Err(wrong("a value is nested too deeply"));
@@ -260,7 +260,8 @@ impl<'a> Fields<'a> {
     fn earlier_value(&mut self, extents: &[Extent]) -> Result<(ValueId, Extent)> {
         let value = known(ValueId::of_raw(self.number()? as i64), extents.len())
             .filter(|value| *value != ValueId::NONE);
-        let value = value.ok_or_else(|| wrong("a pair refers to a value that does not exist"))?;
+        let value = value
+            .ok_or_else(|| wrong("a pair of values refers to a value that is not in the file"))?;
         let inline = Extent { depth: usize::from(value.is_small_pair()), bytes: 1 };
         Ok((value, value.place().map_or(inline, |place| extents[place])))
     }

@@ -67,8 +67,8 @@ pub(super) fn read(mut source: impl BufRead, findings: &Findings) -> Result<Hist
                 let reason =
                     message.rsplit_once(" at line ").map_or(message.as_str(), |(reason, _)| reason);
                 let reason = format!(
-                    "{}; Squall reads Porcupine operations in this form only as etcd's robustness \
-                     tests write them",
+                    "{}; Squall supports this Porcupine format only in the variant that etcd's \
+                     robustness tests write",
                     visible(reason, ERROR_CHARS_MAX)
                 );
                 return Err(at_line(ReadErrorKind::Row(reason)));

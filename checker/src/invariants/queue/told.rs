@@ -54,7 +54,8 @@ pub(super) fn too_often(object: &Object<'_>, flow: &Flow, ins: &[Move], outs: &[
         (begun, ..) => (
             "returned an element more often than it was enqueued",
             format!(
-                "; by then that element had been dequeued {} times, but only {} of it had begun",
+                "; by then that element had been dequeued {} times, but clients had begun only {} \
+                 of that element",
                 outs.len(),
                 counted(begun, "enqueue")
             ),

@@ -39,8 +39,8 @@ pub(super) fn enter_effects(run: &Run<'_>, account: &mut Account) {
     }
     if idle::during_the_faults(header, history, timeline) {
         account.lacks(
-            "no operation was invoked or completed during the faults, although a majority of the \
-             nodes stayed connected",
+            "clients were idle during the faults: no operation was invoked or completed, although \
+             a majority of the nodes stayed connected",
             "use a shorter `--operation-timeout` or a longer `--fault-for`",
         );
     }
@@ -55,7 +55,8 @@ pub(super) fn enter_effects(run: &Run<'_>, account: &mut Account) {
         if let Some(reason) = refusal(injection) {
             account.leaves_untested(
                 format!("the store rejected the request made by {}: {reason}", injection.name()),
-                "only the network partition that is part of this fault was tested",
+                "this fault combines a request to the store with a network partition, and only \
+                 the partition was tested",
             );
         }
     }

@@ -95,8 +95,8 @@ impl Account {
         if reach::unmoved_deadline(history).is_some() {
             for gap in account.gaps.iter_mut().filter(|gap| gap.remedy.ends_with(SLOW_RECOVERY)) {
                 gap.remedy =
-                    "remove the clock faults from `--faults`; see the note about wall-clock \
-                     deadlines"
+                    "remove the clock faults from `--faults`: they do not shift this store's \
+                     wall-clock deadlines, which can stall the store"
                         .into();
             }
         }

@@ -123,8 +123,9 @@ pub(in crate::linearizability) fn claims_and_windows<M: Model>(
     choice: ModelChoice,
     proof: &ModelProof,
 ) -> Result<Option<String>, String> {
-    let named =
-        proof.operations().ok_or("the proof must contain exactly one of a claim and a window")?;
+    let named = proof.operations().ok_or(
+        "the proof must contain either a `claim` or a `window` of operations, but not both",
+    )?;
     let first = named.first().and_then(|&place| history.operations.get(place));
     let key = first.ok_or("the proof refers to no operation of this history")?.key;
     let places: Vec<u32> = if choice == ModelChoice::Kv {
@@ -140,7 +141,9 @@ pub(in crate::linearizability) fn claims_and_windows<M: Model>(
             .map(|()| None)
             .map_err(|error| error.to_string());
     }
-    let window = proof.window.as_ref().ok_or("the proof contains neither a claim nor a window")?;
+    let window = proof.window.as_ref().ok_or(
+        "the proof contains no evidence: it has neither a `claim` nor a `window` of operations",
+    )?;
     let mut values: Option<Vec<Value>> = window
         .values
         .as_ref()

@@ -73,8 +73,8 @@ fn refused_states(found: &Counterexample) -> String {
         count => format!("each of {count} states, such as"),
     };
     format!(
-        "after any valid order of the operations that returned earlier, the model rejects this \
-         operation; it was tried in {which} {}",
+        "the model rejects this operation after every valid order of the operations that returned \
+         earlier; the operation was tried in {which} {}",
         states.join(", ")
     )
 }
@@ -89,11 +89,11 @@ fn extent(found: &Counterexample) -> Option<String> {
                 .to_owned(),
         ),
         (1, _) => Some(
-            "the counterexample also depends on the first operation that returned in the history"
+            "the counterexample also relies on the earliest completed operation of the history"
                 .to_owned(),
         ),
         (count, _) => Some(format!(
-            "the counterexample also depends on the first {count} operations that returned in the \
+            "the counterexample also relies on the {count} earliest completed operations of the \
              history"
         )),
     }

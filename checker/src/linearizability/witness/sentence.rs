@@ -156,8 +156,10 @@ impl Words<'_> {
             let old = &self.history.operations[main.then];
             let value = self.value(old);
             because.push(match (old.f == Function::Read, earlier.first == Place::INITIAL) {
-                (true, true) => format!("{value} is older: the register held it before any write"),
-                (true, false) => format!("{value} is older: {}", self.order(earlier)),
+                (true, true) => {
+                    format!("{value} is the older value: the register held it before any write")
+                }
+                (true, false) => format!("{value} is the older value: {}", self.order(earlier)),
                 (false, true) => {
                     format!("cas {value} depends on the initial value, which precedes every write")
                 }

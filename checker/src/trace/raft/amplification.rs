@@ -109,9 +109,9 @@ impl Amplification {
             breaches.add(Rule::Amplification, || {
                 let work = now.work - last.work;
                 let message = format!(
-                    "{} sent {sent} messages in one second, in which the cluster handled only \
-                     {work} entries, reads and responses; its message rate was also excessive in \
-                     the previous {} seconds",
+                    "{} sent {sent} messages in one second, although the cluster handled only \
+                     {work} entries, reads and responses in that second; the node also sent too \
+                     many messages in the previous {} seconds",
                     scene.name(),
                     WINDOWS - 1
                 );

@@ -116,8 +116,8 @@ impl Rule {
                  multiple of what the workload requires"
             }
             Rule::ConfirmedReads => {
-                "confirmed reads: a leader serves a read only if a majority has confirmed its \
-                 leadership for the time of that read"
+                "confirmed reads: a leader serves a read only after a majority has confirmed that \
+                 it is still the leader"
             }
             Rule::RisingTerms => {
                 "non-decreasing terms: the terms of the entries in a log never decrease, even \
@@ -128,8 +128,8 @@ impl Rule {
                  stored in that snapshot"
             }
             Rule::AskedFor => {
-                "requested commands: every applied entry entered the log through the leader of \
-                 its term, the only node that accepts client commands"
+                "requested commands: every applied entry must first have been appended by the \
+                 leader of its term, because only a leader accepts client commands"
             }
             Rule::Deposed => "deposed leaders: a leader steps down when it learns of a higher term",
         }

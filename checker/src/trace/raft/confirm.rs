@@ -177,8 +177,8 @@ impl Confirmations {
         breaches.add_resting(Rule::ConfirmedReads, rests, || {
             let (name, term, at) = (scene.name(), read.term, scene.sight);
             let message = format!(
-                "{name} served a read as the leader of term {term}, although of {} voters only {} \
-                 had confirmed its leadership {how}",
+                "{name} served a read as the leader of term {term} without a majority: there are \
+                 {} voters, but only {} had confirmed its leadership {how}",
                 missing.n_voters, missing.n_there
             );
             let last = (0..self.nodes.len())

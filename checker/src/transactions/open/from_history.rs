@@ -123,13 +123,17 @@ impl Reading<'_> {
     /// Why a step of a known name may have done something else.
     fn doubt(&self, asked: [&str; 3], answered: [&str; 3]) -> Option<&'static str> {
         match Part::of(answered[0])? {
-            Part::Delete if asked[2] != "null" => {
-                Some("specifies a value, and may delete only that value")
+            Part::Delete if asked[2] != "null" => Some(
+                "is a delete that specifies a value; Squall cannot tell whether it deletes \
+                     the key or only that value",
+            ),
+            Part::Delete if matches!(answered[2], "false" | "0") => {
+                Some("returned `false` or 0, which could mean that the store rejected it")
             }
-            Part::Delete if matches!(answered[2], "false" | "0") => Some("may have been rejected"),
-            Part::Delete if self.grown.contains(answered[1]) => {
-                Some("may either leave the key empty or reset it to the `--init` value")
-            }
+            Part::Delete if self.grown.contains(answered[1]) => Some(
+                "deletes a list or a counter; Squall cannot tell whether the key is then \
+                     empty or back at its `--init` value",
+            ),
             _ if asked[2] != REAL_NULL && is_answered_otherwise(asked, answered) => {
                 Some("returned a different value from the one it was asked to write")
             }

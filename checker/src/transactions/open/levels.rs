@@ -398,7 +398,7 @@ fn reasons(all: &Transactions, script: &Script) -> Vec<String> {
         let what = match step.key {
             _ if step.only_reads => "its result is not checked".to_owned(),
             Some(key) => format!("key `{}` is not checked", plain(all.key_name(key))),
-            None => "it may have changed any key".to_owned(),
+            None => "Squall must assume that it could have changed any key".to_owned(),
         };
         let Unjudged { name, line, why, .. } = step;
         reasons.push(format!("the step `{name}` on line {line} {why}, so {what}"));
@@ -406,8 +406,8 @@ fn reasons(all: &Transactions, script: &Script) -> Vec<String> {
     if let Some((line, number)) = script.unsure_addition(all) {
         reasons.push(format!(
             "the increment on line {line} returned {number}, which is ambiguous: use `--model \
-             counter` if that is the counter's resulting value, or `--model plain-counter` if it \
-             is the amount added or a count"
+             counter` if increments return the counter's new value, or `--model plain-counter` if \
+             they return anything else, such as the amount added"
         ));
     }
     if begins_with_elements(all, script) {

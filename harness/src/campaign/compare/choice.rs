@@ -92,7 +92,7 @@ impl Choice {
         let silent: Vec<&str> = silent.map(|cell| cell.faults.as_str()).collect();
         if !silent.is_empty() {
             why.push_str(&format!(
-                ". The runs of this setting with the faults {} were inconclusive",
+                ". All runs of this setting were inconclusive under these faults: {}",
                 silent.join("; ")
             ));
         }

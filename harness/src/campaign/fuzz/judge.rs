@@ -116,8 +116,7 @@ impl Judged {
             let failures = plural(self.not_seen.len() as u64, "known failure");
             let runs = plural(to_go.into(), "clean run");
             self.reason = Some(format!(
-                "{failures} did not recur in this campaign; another {runs} must pass to confirm a \
-                 fix"
+                "{failures} did not recur in this campaign; confirming a fix takes another {runs}"
             ));
             self.verdict = self.verdict.max(Verdict::Unknown);
         }

@@ -117,9 +117,10 @@ impl Known {
         let runs: Vec<&Record> = records.filter(|record| self.is_replayed_by(record)).collect();
         let n_clean = runs.iter().filter(|run| run.verdict == Some(Verdict::Valid)).count();
         let why = match (runs.last(), n_clean) {
-            (None, _) => Some("this campaign did not replay any of the failure's plans".into()),
+            (None, _) => Some("this campaign did not rerun any plan of the known failure".into()),
             (Some(last), 0) if last.is_undecided() => Some(format!(
-                "the replays of the failure's plans were inconclusive in this campaign: {}",
+                "this campaign reran the plans of the known failure, but the runs were \
+                 inconclusive: {}",
                 last.message
             )),
             _ => None,

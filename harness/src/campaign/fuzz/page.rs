@@ -133,7 +133,7 @@ fn proof(night: &Judged) -> Markup {
         "inconclusive",
         "violation rate per run (95 % confidence)",
         "counting inconclusive runs as violations",
-        "new states expected in the next run",
+        "estimated share of new cluster states in one more run",
     ];
     let rows = night.systems.iter().map(|runs| {
         let texts = [
@@ -151,8 +151,8 @@ fn proof(night: &Judged) -> Markup {
     html! {
         (table(titles, rows))
         p.note {
-            "Rates are computed from randomly generated runs only. Guided runs, reruns and corpus \
-             replays are "
+            "Rates are computed from randomly generated runs only. Coverage-guided runs, reruns \
+             and corpus replays are "
             "excluded. Finding no violation does not prove that a store is correct."
         }
     }

@@ -226,7 +226,10 @@ fn hidden(night: &Judged) -> String {
     if most <= HIDDEN_MAX {
         return String::new();
     }
-    format!("; so few runs can miss a failure that occurs in {} of runs", percent(most.min(0.99)))
+    format!(
+        "; with so few runs, even a failure that occurs in {} of runs could have been missed",
+        percent(most.min(0.99))
+    )
 }
 
 fn searched(night: &Judged) -> u64 {
@@ -273,7 +276,7 @@ pub(crate) fn bound(runs: &SystemRuns) -> String {
     let hidden = match runs.undecided {
         0 => String::new(),
         undecided => format!(
-            ", or below {} if a violation is assumed in the {}",
+            ", or below {} if violations are assumed in the {}",
             percent(runs.rate_at_most_with_undecided),
             plural(undecided.into(), "inconclusive run")
         ),
@@ -309,7 +312,8 @@ fn facts(night: &Judged) -> Vec<(String, Vec<String>)> {
         let unseen = runs.unseen.filter(|_| runs.valid + runs.invalid > 0);
         more.extend(unseen.map(|unseen| {
             format!(
-                "an estimated {} of the cluster states in the next run would be new",
+                "coverage estimate: {} of the cluster states in one more run would be states that \
+                 no earlier run reached",
                 percent(unseen)
             )
         }));

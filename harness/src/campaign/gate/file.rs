@@ -265,15 +265,16 @@ impl Check {
         }
         if self.rate.is_some_and(|rate| !(rate > 0.0 && rate <= 1.0)) {
             return Err(
-                "`rate` is the share of runs that reproduce the bug, and must be greater than 0 \
-                 and at most 1"
+                "`rate` (the share of runs that reproduce the bug) must be greater than 0 and at \
+                 most 1"
                     .into(),
             );
         }
         let ratios = [self.max_outage_ratio, self.max_read_p99_ratio, self.max_write_p99_ratio];
         if self.against.is_none() && ratios.iter().any(Option::is_some) {
             return Err(
-                "a ratio limit needs an old version to compare with; add `against = \"PATH\"`"
+                "a limit on an outage or latency ratio needs an old version to compare with; add \
+                 `against = \"PATH\"`"
                     .into(),
             );
         }

@@ -133,7 +133,10 @@ pub(super) fn judge(check: &Check, runs: &Runs) -> (Outcome, Vec<Answer>) {
     let ratios = [check.max_outage_ratio, check.max_read_p99_ratio, check.max_write_p99_ratio];
     let no_old = never_started(&runs.old);
     let why = no_old.map(|words| {
-        format!("failed to start in {} runs, so nothing is compared: {words}", runs.old.len())
+        format!(
+            "failed to start in {} runs, so the versions cannot be compared: {words}",
+            runs.old.len()
+        )
     });
     all.extend(why.map(|why| Answer::new(Outcome::Unknown, "the old version", why)));
     for ((name, figure), limit) in
@@ -148,7 +151,7 @@ pub(super) fn judge(check: &Check, runs: &Runs) -> (Outcome, Vec<Answer>) {
     }
     if let Some(done) = runs.cut {
         let asked = plural(check.runs().into(), "run");
-        let why = format!("the time budget ran out after {done} of them");
+        let why = format!("the time budget ran out after {done} of these runs");
         all.push(Answer::new(Outcome::Unknown, asked, why));
     }
     let worst = all.iter().map(|answer| answer.outcome).max().unwrap_or(Outcome::Unknown);

@@ -56,7 +56,9 @@ pub(super) fn facts(failure: &Failure) -> Vec<String> {
     let (seen, nights) = failure.seen;
     let nights = format!("occurred in {seen} of {}", plural(nights.into(), "campaign"));
     facts.push(match hits {
-        0 => format!("{nights}, but never in a randomly generated run on real processes"),
+        0 => format!(
+            "{nights}, but only in the simulator or in runs that were not randomly generated"
+        ),
         hits => format!(
             "{nights} and in {} of {} (95 % confidence interval: {} to {} %)",
             count(hits.into()),
@@ -77,7 +79,7 @@ pub(super) fn facts(failure: &Failure) -> Vec<String> {
     }
     if let Some(to_go) = failure.to_go {
         facts.push(format!(
-            "not seen in the latest campaign; considered fixed after another {}",
+            "not seen in the latest campaign; will be considered fixed after another {}",
             plural(to_go.into(), "clean run")
         ));
     } else if failure.state == State::Rare {

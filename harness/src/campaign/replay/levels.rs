@@ -32,15 +32,16 @@ const HITS: u32 = 3;
 pub(crate) enum Level {
     /// Inject the faults at the recorded times, on the recorded nodes
     Recorded,
-    /// Run the plan as the seed generated it; targets such as the leader are resolved again
+    /// Run the original plan; a fault that targets a role, such as the leader, affects whichever
+    /// node has that role in the new run
     Seed,
-    /// Trigger each fault on the event that preceded it, such as a log append, and target a
-    /// node with the same role
+    /// Start each fault when the event that preceded it in the original run recurs (such as a log
+    /// append), and target a node with the same role as before
     Events,
     /// Like `events`, but trigger on a log append at the leader, before the entry is replicated
     Leader,
-    /// Like `leader`, but pause the leader in place of each leadership transfer or membership
-    /// change
+    /// Like `leader`, but replace each leadership transfer or membership change with a pause of the
+    /// leader
     Stall,
     /// Try each level above up to 10 times, and use the one that reproduces the violation most
     /// often
@@ -145,7 +146,7 @@ pub(crate) fn best(
     let hits: Vec<String> =
         plans.iter().map(|(level, _, hits)| format!("{level} {hits}")).collect();
     stdout::note(&format!(
-        "violations in {tries} attempts at each replay level: {}",
+        "number of violations in {tries} attempts with each `--level`: {}",
         hits.join(", ")
     ));
     plans.reverse();

@@ -122,7 +122,9 @@ impl Recalled {
         let there = input.folder().and_then(Machine::of_run);
         let differences = there.map(|there| here.differences(&there)).unwrap_or_default();
         differences.iter().for_each(|what| {
-            stdout::note(&format!("this machine differs from the original run's: {what}"))
+            stdout::note(&format!(
+                "this machine differs from the one that made the original run: {what}"
+            ))
         });
         let system = &self.plan.system;
         let now = self.program_to_test(args)?;

@@ -203,8 +203,8 @@ impl Player {
             // It came once and hardly ever again: the step before is worth more.
             let Some(larger) = self.store.take_back()? else { break };
             stdout::note(
-                "the smallest plan did not reproduce the violation; measuring the previous plan \
-                 instead",
+                "the smallest plan did not reproduce the violation; measuring the failure rate of \
+                 the previous, larger plan instead",
             );
             self.store.state.after = Rate::default();
             plan = larger;

@@ -236,7 +236,7 @@ fn summary(score: &Score<'_>) -> Vec<String> {
             score.found, score.bugs
         ),
         format!(
-            "found without the nodes' traces: {} of {} bugs",
+            "found without using the nodes' internal event traces: {} of {} bugs",
             score.found_without_traces, score.bugs
         ),
         format!("bugs found by each checker: {}", by.join(", ")),
@@ -247,7 +247,7 @@ fn summary(score: &Score<'_>) -> Vec<String> {
             seconds(time.to)
         ),
         format!(
-            "control runs without a bug: {} false positives in {} runs",
+            "false positives on stores without a planted bug: {} in {} runs",
             score.false_alarms, score.control_runs
         ),
     ];
@@ -262,7 +262,10 @@ fn summary(score: &Score<'_>) -> Vec<String> {
         score.cards.iter().filter(|it| !it.control && it.hits > 0 && it.hits_without_traces == 0);
     let unseen: Vec<&str> = unseen.map(|card| card.id).collect();
     if !unseen.is_empty() {
-        lines.push(format!("found only in the nodes' traces: {}", unseen.join(", ")));
+        lines.push(format!(
+            "found only by checking the nodes' internal event traces: {}",
+            unseen.join(", ")
+        ));
     }
     let missed: Vec<&str> = score.missed().into_iter().collect();
     if !missed.is_empty() {

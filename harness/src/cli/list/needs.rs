@@ -33,7 +33,7 @@ pub(super) fn lines(info: &FaultInfo) -> Vec<String> {
     let options = options.into_iter().filter(|(is_needed, _)| *is_needed);
     [format!("needs from the machine: {machine}"), format!("needs from the store: {store}")]
         .into_iter()
-        .chain(options.map(|(_, option)| format!("needs from the run: {option}")))
+        .chain(options.map(|(_, option)| format!("needs in the run's settings: {option}")))
         .collect()
 }
 

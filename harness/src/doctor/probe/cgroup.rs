@@ -47,7 +47,8 @@ pub(super) fn v2() -> Result<String, Failure> {
         .step("cannot read cgroup.controllers")?;
     let controllers = controllers.trim();
     Ok(if controllers.is_empty() {
-        "no controllers are available, so only freeze and kill work".to_owned()
+        "no cgroup controllers are available, so cgroups can only freeze and kill processes"
+            .to_owned()
     } else {
         controllers.to_owned()
     })

@@ -35,7 +35,7 @@ pub(super) fn read_only_tree() -> Result<String, Failure> {
     mount_tmpfs()?;
     let file = format!("{PLACE}/written");
     fs::write(&file, "squall").step("cannot write to the tmpfs")?;
-    set_read_only_recursively().step("mount_setattr(/, recursive, read-only)")?;
+    set_read_only_recursively().step("cannot make all mounts read-only with mount_setattr")?;
     match fs::write(&file, "again") {
         Err(error) if error.raw_os_error() == Some(Errno::EROFS as i32) => Ok(String::new()),
         Err(error) => Err(Failure::io("test write to a read-only mount", &error)),

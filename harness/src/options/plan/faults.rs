@@ -86,8 +86,8 @@ impl PlanArgs {
             .collect();
         if !absent.is_empty() {
             stdout::note(&format!(
-                "a fault phase of {} ms is too short for all faults; omitted {}; use a longer \
-                 --time, or another seed to get a different selection",
+                "a fault phase of {} ms is too short for all faults, so these were omitted: {}; \
+                 use a longer --time, or another seed to get a different selection",
                 plan.timing.storm_ms,
                 absent.join(", ")
             ));
@@ -162,7 +162,7 @@ impl PlanArgs {
         let remedy = match (&self.fault_for, self.time) {
             _ if n_short == 0 => return,
             (Some(_), _) => "use a longer `--fault-for`",
-            (None, Some(_)) => "use a longer `--time`, or remove that option",
+            (None, Some(_)) => "use a longer `--time`, or remove `--time`",
             // A profile may have short faults on purpose.
             (None, None) if n_short < n_all => return,
             (None, None) => "use a longer `--fault-for`, or other `--faults`",

@@ -38,8 +38,8 @@ pub(super) struct TopologyArgs {
     #[arg(long, value_name = "TIMES", requires = "topology", value_parser = parse_latency, help_heading = "Topology")]
     latency: Option<Latency>,
 
-    /// quorum: how to spread the replicas of a key over racks, zones or regions, where possible
-    /// [default: ring]
+    /// For the `quorum` store: how to spread the replicas of a key over racks, zones or regions,
+    /// where possible [default: ring]
     #[arg(long, value_name = "POLICY", value_enum, help_heading = "Topology")]
     placement: Option<Placement>,
 

@@ -82,7 +82,11 @@ impl TryFrom<Vec<Strand>> for Mixed {
             return Err("a `mixed` workload cannot contain another `mixed` workload".into());
         }
         if strands.iter().any(|strand| strand.posted && strand.workload.objects().is_none()) {
-            return Err("`posted` can be used only with `register`, `counter` or `set`".into());
+            return Err(
+                "`posted` (pin clients to nodes) can be set only for the workloads `register`, \
+                 `counter` and `set`"
+                    .into(),
+            );
         }
         Ok(Mixed(strands))
     }

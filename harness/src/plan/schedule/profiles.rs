@@ -186,8 +186,8 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "crash-points",
-        about: "nodes lose power or are killed just before they write, sync or rename a file; covers \
-             each such crash point, the rarest first",
+        about: "nodes lose power or are killed just before they write, sync or rename a file; the \
+             rarest of these crash points are tested first",
         kinds: &["power", "kill", "membership"],
         aim: Aim::CrashPoint,
         // Of pairs. Some stores need two seconds to serve again.
@@ -198,8 +198,8 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "combos",
-        about: "overlapping faults, such as an election over slow links, losing the leader as a \
-             stale follower returns, or power loss after a failed fsync",
+        about: "overlapping faults, such as slow links during an election, a leader failure just as \
+             a lagging follower returns, or power loss after a failed fsync",
         kinds: &[
             "partition",
             "kill",

@@ -204,8 +204,8 @@ impl When {
                     .into())
             }
             (When::Append(_), SystemPlan::Etcd(_)) => Err(String::from(
-                "`append`: etcd does not report when it appends to its log; use `before-fsync`, \
-                 `before-packet` or `operations`, which work with every system",
+                "the trigger `append` does not work with etcd, which does not report log appends; \
+                 use `before-fsync`, `before-packet` or `operations`, which work with every system",
             )),
             _ => Ok(()),
         }

@@ -47,7 +47,7 @@ pub(crate) fn serve(
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
-        .context("start the server")?;
+        .context("cannot start the server")?;
     runtime.block_on(async {
         let listener = TcpListener::bind(listen).await.map_err(|error| match error.kind() {
             ErrorKind::AddrInUse => usage(
@@ -57,9 +57,9 @@ pub(crate) fn serve(
                     listen.ip()
                 ),
             ),
-            _ => anyhow::Error::new(error).context(format!("listen on {listen}")),
+            _ => anyhow::Error::new(error).context(format!("cannot listen on {listen}")),
         })?;
-        let address = listener.local_addr().context("listen")?;
+        let address = listener.local_addr().context("cannot determine the listening address")?;
         let site = Arc::new(Site::of(folder, nights, address));
         site.prepare();
         ready(address);

@@ -51,7 +51,7 @@ fn signs(arranged: &Arranged<'_>) -> Markup {
         (has(Fate::Unseen), "—○ delivery is outside the diagram"),
         (has(Fate::Earlier), "○→ sent before the diagram starts"),
         (arranged.zone().is_some(), "shaded: from the first to the last event of the violation"),
-        (true, "7 t3: index 7 of term 3"),
+        (true, "7 t3: the log entry at index 7, from term 3"),
     ])
 }
 

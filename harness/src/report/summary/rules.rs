@@ -36,7 +36,7 @@ pub(super) fn of(history: &History, report: &Report, timeline: &Timeline) -> Vec
     let ready = timeline.readiness.iter().filter(|ready| ready.ok).count() as u64;
     let holds = [
         ("crash", format!("{} caused by an injected fault", plural(expected, "exit"))),
-        ("readiness", format!("{} for node readiness succeeded", plural(ready, "wait"))),
+        ("readiness", format!("{} for a node to become ready succeeded", plural(ready, "wait"))),
         ("heal", format!("{} verified as healed", plural(healed, "fault"))),
     ];
     for (name, message) in holds {
@@ -51,7 +51,7 @@ pub(super) fn of(history: &History, report: &Report, timeline: &Timeline) -> Vec
         rules.push(Rule {
             name: "traces".into(),
             verdict: Verdict::Valid,
-            message: format!("the traces of {} nodes violate no rule", count(nodes as u64)),
+            message: format!("no violation in the event traces of {} nodes", count(nodes as u64)),
             evidence: Vec::new(),
         });
     }

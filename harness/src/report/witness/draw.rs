@@ -257,8 +257,7 @@ impl Canvas<'_> {
             [Some(shown.operation.invoked_ns), shown.operation.returned_ns()].into_iter().flatten()
         });
         let ticks: BTreeSet<u64> = sorting::set(moments);
-        let note =
-            "value derived from the counterexample alone; the other operations are not ordered";
+        let note = "the value shown is derived only from the operations in the counterexample";
         html! {
             (line(left - 8.0, y, right, y, "axis"))
             @for x in ticks.into_iter().map(|time_ns| self.layout.x(time_ns)) {

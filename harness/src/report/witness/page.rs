@@ -56,7 +56,7 @@ fn signs(scene: &Scene<'_>) -> Markup {
     legend(&[
         (!scene.order.is_empty(), "● linearization point"),
         (has(Part::Impossible), "✕ this operation cannot be linearized"),
-        (zone, "shaded: the interval that rules out every order"),
+        (zone, "shaded: the time interval that makes a linearization impossible"),
         (has(Part::Proof), "blue: part of the counterexample"),
         (has(Part::Context), "grey: other operations on the same object"),
         (open, "dashed ▸ outcome unknown: may take effect at any later time"),

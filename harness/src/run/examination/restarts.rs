@@ -91,8 +91,8 @@ impl Bench<'_> {
             return Some(match is_declared {
                 true => Result::NotExamined(why),
                 false => Result::NotObserved(format!(
-                    "{why}. Unless the cluster file sets `takes_over`, runs may never test a \
-                     failover"
+                    "{why}. Set `takes_over` (the failover time) in the cluster file; otherwise \
+                     faults may be too short to cause a failover"
                 )),
             });
         };

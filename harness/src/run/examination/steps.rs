@@ -296,7 +296,8 @@ impl Bench<'_> {
                     .into(),
             ),
             other => Result::NotExamined(format!(
-                "the read after the timeout returned neither of the values written: {other:?}"
+                "after a timeout, the next read returned neither of the two values that the test \
+                 wrote: {other:?}"
             )),
         }
     }
@@ -320,8 +321,8 @@ impl Bench<'_> {
         shares.light_sort();
         match shares.get(shares.len() / 2) {
             Some(share) if *share > OWN_SHARE_MAX => Result::Note(format!(
-                "the client adds {} ms to each operation, so violations that last less than that \
-                 cannot be detected",
+                "the client adds {} ms to each operation, which can hide consistency violations \
+                 that last less than that time",
                 share.as_millis()
             )),
             Some(_) => Result::Fine,
@@ -349,9 +350,9 @@ impl Bench<'_> {
         match are_delayed(&times) {
             false => Result::Fine,
             true => Result::Note(
-                "each read takes about 40 ms, which is the length of a TCP delayed \
-                 acknowledgement: the client or the store sends a message in two parts; set \
-                 TCP_NODELAY in both, or send each message with a single write"
+                "each read takes about 40 ms, which suggests TCP delayed acknowledgements caused \
+                 by a message sent in two parts; set TCP_NODELAY in the client and the store, or \
+                 send each message with a single write"
                     .into(),
             ),
         }

@@ -83,7 +83,7 @@ impl Writer {
         let result = self.write_all();
         // The reason first: whoever finds the room closed may ask for it at once.
         if let Err(error) = &result {
-            tracing::error!(%error, "cannot write any more to the history file");
+            tracing::error!(%error, "cannot continue writing the history file");
             // Nobody listens if the run is over.
             let _ = self.failing.send(Some(error.to_string()));
         }

@@ -126,7 +126,7 @@ impl Watcher {
             rule: Some(alarm.rule.to_owned()),
         });
         self.switch.stop(Stop::Violation(format!(
-            "{}: {} (detected online, {} ms after the last event involved)",
+            "{}: {} (detected online, {} ms after the last trace event of the violation)",
             alarm.rule,
             visible(&alarm.message, MESSAGE_CHARS_MAX),
             said_ns.saturating_sub(completed_ns).div_ceil(1_000_000)

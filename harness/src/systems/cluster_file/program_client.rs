@@ -164,7 +164,7 @@ impl Programs {
                 _ => error,
             }),
             Some(Ok(Answer::Ok(value))) if self.first.is_none() && !is_nothing(&value) => {
-                Err(format!("a read of a key that is never written returned {value}"))
+                Err(format!("the client program returned {value} for a key that was never written"))
             }
             // A node that is cut off refuses; its client is not to blame.
             Some(Ok(_)) => Ok(process),

@@ -238,7 +238,7 @@ impl SystemSettings for Settings {
 
     fn disclaims_kind(&self, fault: &FaultInfo) -> Option<String> {
         let is_listed = self.cluster.disclaims.iter().any(|kind| kind == fault.name);
-        is_listed.then(|| "the cluster file lists this fault under `disclaims`".into())
+        is_listed.then(|| "the cluster file lists this fault as not tolerated (`disclaims`)".into())
     }
 
     fn usual_bind(&self) -> Bind {

@@ -106,8 +106,8 @@ impl Settings {
             _ => format!("$PROGRAM{}", &run[place.end..]),
         };
         Err(format!(
-            "the nodes would not run {shown}, because `run` in {}.toml does not refer to that \
-             program; write `run = \"{}\"`",
+            "cannot test {shown}, because the `run` command in {}.toml does not start that \
+             program; change the command to `run = \"{}\"`",
             self.name,
             rest.trim_end().replace('\\', "\\\\").replace('"', "\\\"")
         ))

@@ -97,7 +97,8 @@ pub(super) fn concluded(transaction: &Transaction, answer: Answer) -> Ended {
             None => Outcome::Unknown(ErrorNote::new(
                 "client",
                 format!(
-                    "the `ok` response must repeat the steps of the transaction, but was: {value}"
+                    "an `ok` response to a transaction must list the same steps as the request, \
+                     but the client program sent: {value}"
                 ),
             )),
         },

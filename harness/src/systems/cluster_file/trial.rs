@@ -43,7 +43,8 @@ pub(super) async fn of(system: &Described, members: &[Member], work: &ClientWork
     match does_instead(system, members).await {
         Some(kind) => {
             bail!(
-                "{error:#}; the client program does support transactions, so add `--workload {}`",
+                "{error:#}; the client program supports transactions, so run a transactional \
+                 workload: `--workload {}`",
                 kind.name()
             )
         }

@@ -136,8 +136,8 @@ impl Hits {
             && let Some(word) = target.several()
         {
             return Err(format!(
-                "`one` targets a single node, but a `{word}` is several nodes; use `hits = \
-                 \"{word}\"` instead"
+                "`one` takes a single node, but the target `{word}` selects several nodes; use \
+                 `hits = \"{word}\"` instead"
             ));
         }
         self.choice().map_or(Ok(()), |choice| check_choice(&choice, nodes))

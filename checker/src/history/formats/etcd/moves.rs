@@ -313,8 +313,8 @@ impl Counts {
             ),
             (
                 self.keys_only,
-                "reads requested keys without values, so only the absence of keys was checked for \
-                 them",
+                "reads returned keys but no values, so these reads were checked only for which \
+                 keys they reported as absent",
             ),
             (self.refused, "transactions failed their condition; these failures were not checked"),
             (

@@ -124,7 +124,9 @@ fn of_cas(
             Answer::Open("the result could be the newly written value or the previous value")
         }
         _ if text.starts_with(['[', '{']) || is_acknowledgement(&text) => Answer::Done,
-        _ => Answer::Open("the result could be the previous value or a store-specific number"),
+        _ => Answer::Open(
+            "the result could be the previous value or some other number that the store returns",
+        ),
     }
 }
 

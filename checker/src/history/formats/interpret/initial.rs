@@ -104,7 +104,10 @@ pub(super) fn apply(history: &mut History, given: Given<'_>) -> Result<Option<St
         } else {
             &*format!("{n_dropped} reads of nil were")
         };
-        format!("{reads} ignored: this format also records nil for a read that returned no result")
+        format!(
+            "{reads} ignored, because in this format nil can also mean that the read returned no \
+             result"
+        )
     }))
 }
 

@@ -260,8 +260,10 @@ fn two_open(all: &Steps<'_>, step: &Step, line: u64) -> ReadError {
         ),
     };
     let item = if step.process == NONE { "process=…" } else { "id=…" };
-    let answers =
-        vec![("a field that distinguishes the two operations".to_owned(), vec![item.to_owned()])];
+    let answers = vec![(
+        "an ID or process field that tells the two operations apart".to_owned(),
+        vec![item.to_owned()],
+    )];
     Question { what, answers }.asked(Some(step.line), all.given)
 }
 

@@ -325,9 +325,11 @@ fn add_marks(text: &mut String, report: &Report<'_>) {
 fn describe(name: &str) -> &str {
     match name {
         "runs that broke a promise" => "runs with a violation",
-        "stale reads, bound" => "stale reads (quorum bound)",
-        "reads that missed two writes, bound" => "reads that missed two writes (quorum bound)",
-        "stale reads, by measured delays" => "stale reads (bound from measured delays)",
+        "stale reads, bound" => "stale reads (upper bound from quorum sizes)",
+        "reads that missed two writes, bound" => {
+            "reads that missed two writes (upper bound from quorum sizes)"
+        }
+        "stale reads, by measured delays" => "stale reads (upper bound from measured delays)",
         "at a node that is away" => "at an unavailable node",
         "on the side of a majority" => "on the majority side",
         "on the side of a minority" => "on the minority side",
@@ -360,8 +362,8 @@ fn values(figure: &Beside) -> (String, String) {
 fn moved_sentence(moved: Moved) -> String {
     let (join, leave) = moved.at_best();
     format!(
-        "When a node joins a ring of {}, {:.1} % of all key replicas move to it (ideal: {:.1} %). \
-         When a node leaves, {:.1} % move (ideal: {:.1} %)",
+        "When a node joins a hash ring of {}, {:.1} % of all key replicas move to it (ideal: \
+         {:.1} %). When a node leaves, {:.1} % move (ideal: {:.1} %)",
         plural(moved.nodes.into(), "node"),
         moved.joins * 100.0,
         join * 100.0,

@@ -344,7 +344,7 @@ fn tradeoffs(all: &[Cell]) -> Markup {
         "otherwise",
         "node failures tolerated: reads / writes",
         "disk losses tolerated",
-        "availability at 99 % replica uptime",
+        "availability if each replica is up 99 % of the time",
     ];
     html! {
         (table(titles, settings.iter().map(row)))

@@ -80,6 +80,10 @@ impl Injector for Balancer {
     }
 
     fn verify_healed<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Option<Probe>> {
-        Box::pin(async { Ok(Some(fault.healed("another active fault has the same effect"))) })
+        Box::pin(async {
+            Ok(Some(fault.healed(
+                "the heal cannot be verified, because another active fault has the same effect",
+            )))
+        })
     }
 }

@@ -131,8 +131,8 @@ impl Clocks {
         let Some(why) = why else { return Ok(watch.seen(None)) };
         if watch.last == Some(Look::Unlike) {
             return Ok(watch.seen(Some(
-                "the node does not report the time that the fault set, because it reads the clock \
-                 without using the vDSO"
+                "the clock fault did not change the time that the node reports, because the node \
+                 reads the clock without the vDSO"
                     .into(),
             )));
         }
@@ -148,8 +148,8 @@ impl Clocks {
         if must == Must::Bite && self.pages()?.is_passed_by(node) {
             watch.ok = false;
             return Ok(watch.seen(Some(format!(
-                "{why}; the node also reads the clock in a way that bypasses clock faults, so a \
-                 helper process cannot verify the fault in its place"
+                "{why}; cannot verify the clock fault with a helper process either, because the \
+                 node also reads the clock in a way that the fault does not affect"
             ))));
         }
         Ok(watch.seen(Some(why)))

@@ -166,7 +166,7 @@ impl Disks {
         if !resolved.state.disks.keys().any(changes) {
             "other active faults have the same effect"
         } else if resolved.state.disks.keys().any(is_damaged) {
-            "no new data is being corrupted, but the existing corruption remains and the node is \
+            "the fault no longer corrupts data, but earlier corruption remains and the node is \
              not running"
         } else {
             "the target node is down"
@@ -366,7 +366,10 @@ pub(in crate::run::faults) enum Witness {
 fn cut_while_held(disk: &Disk, node: String, cut: Cut) -> Result<DiskReport> {
     let began = std::time::Instant::now();
     let lost = Some(disk.cut_power(cut)?);
-    let said = "the node's pending file operation was blocked and never executed".to_owned();
+    let said =
+        "the power was cut while a file operation of the node was blocked, so that operation \
+         never ran"
+            .to_owned();
     let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
     Ok(DiskReport { ok: true, node, said, lost, flips: Vec::new(), took_us })
 }

@@ -100,7 +100,7 @@ impl Membership {
     async fn pursue(&self, goal: &Goal, patience: Patience) -> Result<(bool, String)> {
         let mut since = Instant::now();
         let mut turn: Option<MutexGuard<'_, ()>> = None;
-        let mut last = "other membership changes were in progress the whole time".to_owned();
+        let mut last = "timed out waiting for other membership changes to finish".to_owned();
         loop {
             if turn.is_none() {
                 match timeout_at(self.deadline(patience, since), self.turn.lock()).await {

@@ -123,8 +123,13 @@ impl Membership {
         while !ok && began.elapsed() < bound {
             if let Some((leader, standing)) = self.newest_leader().await {
                 if request.holds(&leader.id, &standing.members()) {
-                    (ok, said) =
-                        (true, format!("the leader {} reports the requested state", leader.id));
+                    (ok, said) = (
+                        true,
+                        format!(
+                            "the leader {} reports that the requested change is in effect",
+                            leader.id
+                        ),
+                    );
                     break;
                 }
                 said = match self.ask_leader(&leader, &request.rest(&standing.members())).await {

@@ -118,8 +118,7 @@ impl Triggers {
                 )?;
                 let event = self.be_told(&instead, deadline).await;
                 let what = format!(
-                    "{instead} (a substitute trigger, because fsync cannot be delayed without the \
-                     FUSE disk)"
+                    "{instead} (used instead of the fsync trigger, which needs the FUSE disk)"
                 );
                 return event.map(|event| Event { what, ..event }).ok_or("did not occur in time");
             }
