@@ -55,7 +55,11 @@ pub(crate) fn suggested_within<'a>(
     }
     let names = FAULTS.iter().map(|info| info.name);
     let names = names.chain(others);
-    let near = |word: &'_ str| (1..=distance_max).contains(&distance(wrong, word));
+    // A word that needs as many edits as it has letters is a different word, not a typo.
+    let near = |word: &'_ str| {
+        let edits = distance(wrong, word);
+        (1..=distance_max).contains(&edits) && edits < word.len().min(wrong.len())
+    };
     // What the error itself names would fit there.
     let listed = quoted[1..].iter().copied().filter(|word| near(word));
     let nearest = listed.min_by_key(|word| distance(wrong, word));
@@ -121,6 +125,14 @@ mod tests {
     fn words_differ_by_their_letters() {
         assert_eq!(distance("leader-hund", "leader-hunt"), 1);
         assert_eq!((distance("", "abc"), distance("kitten", "sitting")), (3, 3));
+    }
+
+    #[test]
+    fn a_short_word_is_not_corrected_to_an_unrelated_short_word() {
+        for error in ["invalid time `3x`", "unknown bug `nope`", "unknown demo `to`"] {
+            assert_eq!(suggested(error, []), error);
+        }
+        assert!(suggested("unknown fault `cup`", []).ends_with("did you mean `cpu`?"));
     }
 
     #[test]
