@@ -105,7 +105,7 @@ fn nobody_waits_for_a_node_that_has_exited() {
     assert!(said.contains("INVALID crash"), "{said}");
     describe(&squall, "[ $ID = 3 ] && exit 3; exec sleep 9999", "returns = '10m'");
     let said = run(&squall, "--time 2s --faults none", 255);
-    assert!(said.contains("node n3") && said.contains("IPv4 unicast only"), "{said}");
+    assert!(said.contains("node n3") && said.contains("only by IPv4 unicast"), "{said}");
 }
 
 #[test]

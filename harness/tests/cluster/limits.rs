@@ -187,12 +187,15 @@ fn what_the_machine_refuses_is_left_out_of_all_and_an_error_if_named() {
     };
     let (code, _, stderr) = covered("--faults cpu,kill");
     assert_eq!(code, Some(254), "{stderr}");
-    assert!(stderr.contains("--faults cpu: cannot limit cpu with a cgroup: mkdir "), "{stderr}");
+    assert!(
+        stderr.contains("--faults cpu: cannot limit cpu with a cgroup: cannot create "),
+        "{stderr}"
+    );
     assert!(!squall.folder().join("results/latest/history.jsonl").exists());
 
     let (code, stdout, stderr) = covered("--faults gentle --fault-every 300ms --fault-for 150ms");
     assert!(
-        stderr.contains("skipping fault cpu: cannot limit cpu with a cgroup: mkdir "),
+        stderr.contains("skipping fault cpu: cannot limit cpu with a cgroup: cannot create "),
         "{stderr}"
     );
     assert!(matches!(code, Some(0 | 3)), "{stdout}{stderr}");
@@ -205,7 +208,7 @@ fn what_the_machine_refuses_is_left_out_of_all_and_an_error_if_named() {
     for text in [&stdout, &verdict, &again] {
         // Sentences for people break at the width of a terminal.
         let words: Vec<&str> = text.split_whitespace().collect();
-        let said = "not tested: cpu: cannot limit cpu with a cgroup: mkdir ";
+        let said = "not tested: cpu: cannot limit cpu with a cgroup: cannot create ";
         assert!(words.join(" ").contains(said), "{text}");
     }
     let left_out: BTreeMap<String, String> =

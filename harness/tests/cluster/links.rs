@@ -92,8 +92,8 @@ fn a_strict_quorum_is_valid_on_slow_and_lossy_links() {
     let links = probe["probe"]["effect"]["links"].as_object().expect("each link was looked at");
     for bound in links.values().flat_map(|bounds| bounds.as_array().expect("a list")) {
         let what = bound["what"].as_str().expect("a name");
-        let n: u32 =
-            what.strip_prefix("lost of ").and_then(|n| n.parse().ok()).expect("a count of losses");
+        let n = what.strip_prefix("lost, out of ").and_then(|it| it.strip_suffix(" datagrams"));
+        let n: u32 = n.and_then(|n| n.parse().ok()).expect("a count of losses");
         assert!(n >= 1000, "{bound}");
     }
 }

@@ -229,7 +229,7 @@ fn a_fault_ends_whatever_ends_the_run() {
     let other = *cluster.ports.iter().find(|port| **port != down).expect("one is up");
     Cluster { shared: Arc::clone(&cluster.shared), ports: vec![other] }.describe(&squall, OUTAGE);
     let next = finish(start(&squall, &["--time", "2s", "--faults", "none"]));
-    assert!(next.stderr.contains("left faults active: `outage` of 127.0.0.1:"), "{}", next.text());
+    assert!(next.stderr.contains("left faults active: `outage` on 127.0.0.1:"), "{}", next.text());
     assert_eq!((exit_code(&next), cluster.n_down()), (0, 0), "{}", next.text());
 }
 
