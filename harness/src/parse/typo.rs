@@ -55,10 +55,10 @@ pub(crate) fn suggested_within<'a>(
     }
     let names = FAULTS.iter().map(|info| info.name);
     let names = names.chain(others);
-    // A word that needs as many edits as it has letters is a different word, not a typo.
+    // A word in which more than two thirds of the letters differ is another word, not a typo.
     let near = |word: &'_ str| {
         let edits = distance(wrong, word);
-        (1..=distance_max).contains(&edits) && edits < word.len().min(wrong.len())
+        (1..=distance_max).contains(&edits) && 3 * edits <= 2 * word.len().min(wrong.len())
     };
     // What the error itself names would fit there.
     let listed = quoted[1..].iter().copied().filter(|word| near(word));
