@@ -28,8 +28,8 @@ fn unknown_of_feeds(header: &Header) -> Option<String> {
     let mut words = promises::words(header).into_iter();
     let word = words.find(|word| !promises::WORDS.contains(&word.as_str()))?;
     Some(format!(
-        "the header field `{FEEDS}` has the unknown value `{}`; set it to `{}`, or to one or more \
-         of `{}` separated by spaces",
+        "the header field `{FEEDS}` has the unknown value `{}`; in this field, type `{}`, or one \
+         or more of `{}` separated by spaces",
         visible(&word, WORD_CHARS_MAX),
         promises::WORDS[0],
         promises::WORDS[1..].join("`, `")
@@ -45,10 +45,10 @@ fn unknown_level(fields: &Map<String, Value>) -> Option<String> {
     let error = word.parse::<Level>().err()?;
     let remedy = match promises::WORDS.contains(&word.as_str()) {
         true => format!(
-            "to declare this change feed guarantee, write `\"{FEEDS}\":\"{word}\"` in the header \
+            "to declare this change feed guarantee, type `\"{FEEDS}\":\"{word}\"` in the header \
              instead"
         ),
-        false => "if the history has no transactions, use `linearizable`".to_owned(),
+        false => "if the history has no transactions, type `linearizable` instead".to_owned(),
     };
     Some(format!("invalid header field `{PROMISES}`: {error}; {remedy}"))
 }
