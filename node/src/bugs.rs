@@ -145,8 +145,7 @@ bugs! {
         faults ["partition", "pause"], settings [];
     R28, Raft, "a leader that steps down reports in-flight operations as failed", breaks "a failed operation never takes effect", source "RedisRaft (Jepsen 2020)",
         faults ["partition", "pause"], settings [];
-    R29, Raft, "a write is acknowledged when its log index commits, even if an entry from another term \
-         replaced the write", breaks "a write is acknowledged only if its own log entry commits", source "RedisRaft (Jepsen 2020)",
+    R29, Raft, "a write is acknowledged when its log index commits, even if an entry from another term replaced the write", breaks "a write is acknowledged only if its own log entry commits", source "RedisRaft (Jepsen 2020)",
         faults ["partition"], settings [];
     R30, Raft, "a second membership change starts before the first is committed", breaks "quorum intersection", source "Ongaro, raft-dev 2015; redpanda-data/redpanda#17675; databendlabs/openraft c8fccb22",
         faults ["membership", "partition"], schedule ["--fault-every", "200ms..500ms", "--fault-for", "300ms..900ms"], settings [];

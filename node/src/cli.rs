@@ -401,7 +401,10 @@ mod tests {
         );
         assert!(parse("--n 2 --domain n9=a").unwrap_err().contains("--domain n9"));
         assert!(parse("--n 2 --domain n1").unwrap_err().contains("NAME=DOMAIN"));
-        assert!(parse("--n 2 --version-read").unwrap_err().contains("requires --versions hlc"));
+        assert!(parse("--n 2 --version-read").unwrap_err().contains(
+            "works only with --versions \
+            hlc"
+        ));
     }
 
     #[test]

@@ -31,8 +31,8 @@ pub(super) fn findings(history: &History) -> Vec<RuleFinding> {
         findings.push(RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(more));
     }
     if findings.is_empty() && !history.operations.is_empty() {
-        let message = "for every key, each acknowledged value appears in later reads, unless another write \
-             could have overwritten it";
+        let message = "for every key, each acknowledged value appears in later reads, unless \
+            another write could have overwritten it";
         findings.push(RuleFinding::new(RULE, Verdict::Valid, message));
     }
     findings
@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(
             findings[0].message,
             "17 was acknowledged but lost: a later read of key `k` returned neither 17 nor a \
-             value that may have replaced it"
+             value that could have overwritten it"
         );
         assert_eq!(
             findings[0].evidence,

@@ -58,7 +58,7 @@ mod tests {
                 .join("\n");
         insta::assert_snapshot!(text, @"
         key `k3` is not linearizable, seen online 12 ms after the operation that made it certain
-        all nodes are frozen, and active faults stay active; to open a shell on a node, run its command below as the user who started this run:
+        all nodes are frozen for inspection, and the current faults have not been healed; to open a shell on a node, run its command below as the user who started this run:
           n1: nsenter -t 4711 -m sh
           n2: not running
         the nodes stay frozen for 600 s; press Ctrl-C to continue to the verdict

@@ -219,7 +219,7 @@ fn what_leads_outside_is_refused_and_writes_nothing() {
     let said = place.refusal(&[("a", 0o644, 0, Name("../../../etc/passwd"))]);
     assert!(said.contains(outside), "{said}");
     let said = place.refusal(&[(".wh...", 0o644, 0, Bytes(b""))]);
-    assert!(said.contains("does not name a file to remove"), "{said}");
+    assert!(said.contains("does not name the file to delete"), "{said}");
     // A link is followed as it will be by the nodes: below the root of the image.
     let target = place.at("target");
     std::fs::create_dir(&target).unwrap();

@@ -18,8 +18,8 @@ const NOT_PROMISED: &str = "feeds";
 /// What `squall list workloads` says of it.
 pub(crate) const WORKLOAD: WorkloadInfo = WorkloadInfo {
     name: "feed",
-    about: "clients read and write single keys while change feeds watch them; Squall disconnects the \
-         feeds, slows them down and resumes them on other nodes",
+    about: "clients read and write single keys while change feeds watch them; Squall disconnects \
+        the feeds, slows them down and resumes them on other nodes",
     model: "register; feeds must not lose, duplicate, invent or reorder events",
 };
 

@@ -36,8 +36,8 @@ pub const PORT: u16 = 7000;
 /// What `squall list systems` says.
 pub(super) const INFO: SystemInfo = SystemInfo {
     name: "raft",
-    about: "Squall's built-in Raft store, with pre-vote, check-quorum, read-index reads, snapshots, \
-         joint consensus and client sessions",
+    about: "Squall's built-in Raft store, with pre-vote, check-quorum, read-index reads, \
+        snapshots, joint consensus and client sessions",
     expected: &[
         ("(default: --read-mode read-index)", "valid"),
         ("--read-mode lease", "valid while all clocks run at the same speed"),

@@ -185,8 +185,8 @@ fn a_program_that_fails_gives_an_error_and_no_verdict() {
         (shell_model("echo hello"), vec!["responded with `hello`", "not a JSON object", step]),
         (shell_model(r#"echo '{"states":0}'"#), vec!["the response to `step` must be", step]),
         (shell_model(r#"echo '{"states":[],"x":1}'"#), vec!["exactly one field", step]),
-        (shell_model(&format!("{ALLOW}; {ALLOW}")), vec!["more lines than it received requests"]),
-        (shell_model(ALLOW) + "; echo bye", vec!["more lines than it received requests: `bye`"]),
+        (shell_model(&format!("{ALLOW}; {ALLOW}")), vec!["more than one line per request"]),
+        (shell_model(ALLOW) + "; echo bye", vec!["more than one line per request: `bye`"]),
         ("cat".to_owned(), vec!["the response to `init` must be", init]),
         ("yes".to_owned(), vec!["responded with `y`", init]),
         ("cat /dev/zero".to_owned(), vec!["a line of more than 16 MiB", init]),
@@ -270,7 +270,7 @@ fn nothing_that_succeeded_is_vacuous_and_feeds_are_still_judged() {
     assert_says(
         &said,
         0,
-        &["allows failed operations to change the state, for example the operation on line 3"],
+        &["lets a failed operation change the state; one example is the operation on line 3"],
     );
 }
 

@@ -331,7 +331,7 @@ fn proofs_are_replayed_without_judging() {
             &good,
             &["--verify", &name],
             254,
-            &["line 1", "it was written for a history with"],
+            &["line 1", "the proof was written for a history with"],
         );
         checker.ends(&good, &["--model", model, "--proof", &name], 0, &[]);
         checker.ends(&good, &["--verify", &name], 0, &["PROVED VALID"]);

@@ -22,8 +22,8 @@ pub(super) const LB_FLUSH: FaultInfo = FaultInfo {
 
 pub(super) const LB_PORTS: FaultInfo = FaultInfo {
     name: "lb-ports",
-    about: "exhaust the load balancer's source ports, so that new connections are refused while open \
-         connections continue to work",
+    about: "exhaust the load balancer's source ports, so that new connections are refused while \
+        open connections continue to work",
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Balancer,

@@ -13,8 +13,8 @@ use crate::world::State;
 
 pub(super) const CPU: FaultInfo = FaultInfo {
     name: "cpu",
-    about: "limit a node to a small share of one CPU, and make the node compete with a busy process \
-         for that share",
+    about: "limit a node to a small share of one CPU, and make the node compete with a busy \
+        process for that share",
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Limits,
@@ -36,8 +36,8 @@ pub(super) const MEMORY: FaultInfo = FaultInfo {
 
 pub(super) const FD: FaultInfo = FaultInfo {
     name: "fd",
-    about: "lower a node's file descriptor limit so that it can open few or no new files or sockets; \
-         existing descriptors stay open",
+    about: "lower a node's file descriptor limit so that it can open few or no new files or \
+        sockets; existing descriptors stay open",
     needs: &[],
     nodes_min: 1,
     mechanism: Mechanism::Limits,

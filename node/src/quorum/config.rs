@@ -254,7 +254,7 @@ mod tests {
         );
         assert!(config(5, 3, 2, 0).check().unwrap_err().contains("--w 0"));
         let odd = QuorumConfig { version_read: true, ..config(5, 3, 2, 2) };
-        assert!(odd.check().unwrap_err().contains("with `quorum`, the scheme itself"));
+        assert!(odd.check().unwrap_err().contains("not with --versions quorum"));
     }
 
     #[test]

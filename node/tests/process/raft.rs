@@ -140,7 +140,10 @@ fn a_member_that_lost_its_data_is_refused_and_comes_back_under_a_new_id() {
     std::fs::remove_dir_all(cluster.data(victim)).unwrap();
     let (code, line) = cluster.start_and_end(victim);
     assert_eq!(code, 255);
-    assert!(line.contains(&format!("knows member `{name}` with other data")), "{line}");
+    assert!(
+        line.contains(&format!("knows member `{name}` with a different data directory")),
+        "{line}"
+    );
     std::fs::remove_dir_all(cluster.data(victim)).unwrap();
     let fresh = format!("{name}.2");
     cluster.start_with(victim, &["--join", "--member", &fresh]);

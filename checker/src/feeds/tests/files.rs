@@ -158,7 +158,7 @@ fn deletes_and_repeated_values_are_counted_in_a_history_too_large_to_search() {
     let mut steps: Vec<_> = (0..200).map(|n| write(value(n), value(n))).collect();
     steps.push(write("9", "9"));
     for promises in ["", "at-least-once per-key"] {
-        assert_judged(&sequential(promises, &steps), Valid, "only by count and timing");
+        assert_judged(&sequential(promises, &steps), Valid, "only the number and timing");
     }
     for (index, shown, words) in [
         (100, None, "lost `k` = 2"),

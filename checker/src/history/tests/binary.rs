@@ -173,7 +173,7 @@ fn pairs_of_pairs_cannot_spell_an_endless_value() {
     }
     assert!(
         refused(&bytes_of(&history))
-            .contains("a value expands to far more than the size of the file")
+            .contains("a decoded value would be far larger than the file itself")
     );
 }
 

@@ -18,7 +18,7 @@ fn an_element_comes_out_as_often_as_it_went_in() {
     let twice = "enqueue 1 0 1 1\ndequeue null 2 3 1\ndequeue null 2 4 1\n";
     insta::assert_snapshot!(said(UnorderedQueue, twice), @"
     invalid: the queue returned an element more often than it was enqueued
-      process 2 dequeued 1 at 0.004 s; by then that element had been dequeued 2 times, but only 1 enqueue of it had begun
+      process 2 dequeued 1 at 0.004 s; by then that element had been dequeued 2 times, but clients had begun only 1 enqueue of that element
     ");
     for second in ["enqueue 1 0 - -", "enqueue 1 4 5 1"] {
         check(UnorderedQueue, &format!("{twice}{second}"), Verdict::Valid);

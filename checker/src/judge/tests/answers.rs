@@ -105,7 +105,13 @@ fn a_delete_is_judged_only_where_it_takes_the_whole_key_away() {
         Unknown,
         "specifies a value",
     );
-    strictly(&["w 1 5", "delete 1 ?false", "r 1 ?5"], "", Unknown, "may have been rejected");
+    strictly(
+        &["w 1 5", "delete 1 ?false", "r 1 ?5"],
+        "",
+        Unknown,
+        "could mean that the store \
+        rejected it",
+    );
     strictly(&["w 1 5", "delete 1 ?true", "r 1 ?5"], "", Invalid, "is violated");
 }
 

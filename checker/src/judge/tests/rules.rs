@@ -278,8 +278,8 @@ fn a_node_whose_clock_no_fault_reaches_is_named_and_others_are_not() {
     assert_eq!(
         judged(&story).notes,
         [
-            "clock faults do not affect n2 (`past`): it reads the clock through direct system \
-             calls (12 of the 300 system calls observed)",
+            "clock faults do not affect n2 (`past`): the program reads the clock through direct \
+             system calls, which Squall does not intercept (12 of the 300 system calls observed)",
             "cannot determine whether clock faults affect n3: no permission",
             "clock faults do not affect 2 processes of n4 (`jvm`): they run without Squall's \
              clock interception",

@@ -16,7 +16,7 @@ fn asked(operations: &[Row<'_>]) -> String {
 fn what_nobody_knows_is_asked_with_the_objects_that_it_may_be() {
     let said = asked(&[(0, "coin", "nil", "ok", "nil"), (0, "push", "nil", "ok", "nil")]);
     assert!(
-        said.contains("what `coin` and `push` do: it has built-in models for registers"),
+        said.contains("what `coin` and `push` do; its built-in models cover registers"),
         "{said}"
     );
     assert!(said.contains("for a lock, type `--fields acquire=coin,release=push`"), "{said}");
@@ -32,7 +32,7 @@ fn what_nobody_knows_is_asked_with_the_objects_that_it_may_be() {
     assert!(said.contains("for a set, type `--fields add=give,read=all`"), "{said}");
     // A lock that nobody releases proves nothing, and a counter returns numbers.
     let said = asked(&[(0, "toggle", "nil", "ok", "nil")]);
-    assert!(said.contains("type `--fields …=toggle`"), "{said}");
+    assert!(said.contains("map them with `--fields …=toggle`"), "{said}");
     let said = asked(&[(0, "open", "nil", "ok", "nil"), (0, "look", "nil", "ok", ":open")]);
     assert!(!said.contains("a counter"), "{said}");
 }
@@ -43,7 +43,7 @@ fn the_names_that_are_known_tell_the_object() {
     assert!(said.contains("for a queue, type `--fields dequeue=grab`"), "{said}");
     assert!(!said.contains("for a register"), "{said}");
     let said = asked(&[(0, "enqueue", "3", "ok", "3"), (0, "clear", "nil", "ok", "nil")]);
-    assert!(said.contains("type `--fields …=clear`"), "{said}");
+    assert!(said.contains("map them with `--fields …=clear`"), "{said}");
 }
 
 #[test]

@@ -177,7 +177,7 @@ fn idle_under(state: serde_json::Value) -> Story {
 
 #[test]
 fn vacuity_e_asks_for_an_operation_during_faults_that_leave_a_majority_together() {
-    let words = "no operation was invoked or completed during the faults";
+    let words = "clients were idle during the faults: no operation was invoked or completed";
     let one_cut_off = json!({"cuts": [["n1", "n3"], ["n2", "n3"]]});
     for state in [one_cut_off.clone(), json!({"down": ["n2"]}), json!({"paused": ["n1"]})] {
         check(&idle_under(state), Vacuous, None, words);

@@ -23,7 +23,7 @@ fn a_stale_read() {
     key `k` is not linearizable, as these 3 operations show
 
       process 3 finished writing 17 at 1.203 s, but a read that process 5 began later, at 1.207 s, still returned 16
-      16 is older: process 2 finished writing 16 at 1.150 s, before process 3 began writing 17 at 1.190 s
+      16 is the older value: process 2 finished writing 16 at 1.150 s, before process 3 began writing 17 at 1.190 s
 
       invoked  returned  process  node  operation   lines
       1.100 s  1.150 s   2        n2    write 16    1, 2
@@ -38,7 +38,7 @@ fn a_read_of_nothing_after_a_write() {
     key `k` is not linearizable, as these 2 operations show
 
       process 1 finished writing 16 at 1.150 s, but a read that process 5 began later, at 1.207 s, still returned null
-      null is older: the register held it before any write
+      null is the older value: the register held it before any write
 
       invoked  returned  process  node  operation     lines
       1.100 s  1.150 s   1        n1    write 16      1, 2
@@ -52,7 +52,7 @@ fn reads_that_go_back() {
     key `k` is not linearizable, as these 4 operations show
 
       process 3 finished reading 2 at 0.030 s, but a read that process 4 began later, at 0.031 s, still returned 1
-      1 is older: process 1 finished writing 1 at 0.005 s, before process 3 began reading 2 at 0.020 s
+      1 is the older value: process 1 finished writing 1 at 0.005 s, before process 3 began reading 2 at 0.020 s
 
       invoked  returned  process  node  operation  lines
       0.000 s  0.005 s   1        n1    write 1    1, 2
@@ -68,7 +68,7 @@ fn concurrent_writes_seen_in_two_orders() {
     key `k` is not linearizable, as these 5 operations show
 
       process 3 finished reading 2 at 0.040 s, but a read that process 4 began later, at 0.050 s, still returned 1
-      1 is older: process 3 finished reading 1 at 0.020 s, before process 3 began reading 2 at 0.030 s
+      1 is the older value: process 3 finished reading 1 at 0.020 s, before process 3 began reading 2 at 0.030 s
 
       invoked  returned  process  node  operation  lines
       0.000 s  0.100 s   1        n1    write 1    1, 9
@@ -129,7 +129,7 @@ fn times_are_shown_as_finely_as_they_must_be() {
     the register is not linearizable, as these 2 operations show
 
       process 1 finished writing 1 at 1.000000450 s, but a read that process 2 began later, at 1.000000451 s, still returned null
-      null is older: the register held it before any write
+      null is the older value: the register held it before any write
 
       invoked        returned       process  node  operation     lines
       1.000000001 s  1.000000450 s  1        -     write 1       1, 2

@@ -305,8 +305,8 @@ mod tests {
         assert_eq!(night.verdict, Verdict::Unknown);
         assert_eq!(
             night.reason.unwrap(),
-            "1 known failure did not recur in this campaign; another 82 clean runs must pass to \
-             confirm a fix"
+            "1 known failure did not recur in this campaign; confirming a fix takes another 82 \
+             clean runs"
         );
         assert_eq!(with(&good, 81).not_seen[0].to_go, 1);
         assert_eq!(with(&good, 82).verdict, Verdict::Valid, "it is settled");

@@ -344,7 +344,7 @@ mod tests {
             judge(&check("against = \"/bin/sh\"\nmax_outage_ratio = 2"), &runs);
         assert_eq!((outcome, reasons.len(), runs.starts_are_alike()), (Outcome::Unknown, 2, true));
         assert!(
-            reasons[1].measured.ends_with("nothing is compared: n3 has no licence"),
+            reasons[1].measured.ends_with("the versions cannot be compared: n3 has no licence"),
             "{reasons:?}"
         );
         let others = vec![unstarted("port taken"), unstarted("no licence")];

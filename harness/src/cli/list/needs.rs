@@ -147,7 +147,7 @@ mod tests {
             others("grow"),
             [
                 "needs from the store: a way to add new nodes",
-                "needs from the run: spare nodes (`--spares`)"
+                "needs in the run's settings: spare nodes (`--spares`)"
             ]
         );
     }

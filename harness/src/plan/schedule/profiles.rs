@@ -198,8 +198,8 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "combos",
-        about: "overlapping faults, such as slow links during an election, a leader failure just as \
-             a lagging follower returns, or power loss after a failed fsync",
+        about: "overlapping faults, such as slow links during an election, a leader failure just \
+            as a lagging follower returns, or power loss after a failed fsync",
         kinds: &[
             "partition",
             "kill",

@@ -305,13 +305,15 @@ fn a_target_that_nobody_can_be_is_said_at_plan_time() {
         raft(3),
         None,
         source,
-        "injection 0: kill: the target `source` means the node that triggered the fault, but the fault has no trigger; add a `when`, or change the target",
+        "injection 0: kill: the fault targets `source` (the node that triggered it) but has no \
+         trigger; add a `when` field, or change the target",
     );
     check(
         raft(3),
         Some(r#"{"operations":{"completed":5}}"#),
         source,
-        "injection 0: kill: the target `source` means the node that triggered the fault, but the trigger `operations` is not tied to a node; change the target",
+        "injection 0: kill: the fault targets `source` (the node that triggered it), but the \
+         trigger `operations` does not occur on a specific node; change the target",
     );
     check(raft(3), Some(r#"{"append":{}}"#), source, "");
     check(raft(3), Some(r#"{"leader-elected":{}}"#), r#"{"power":{"hits":{"one":"source"}}}"#, "");
@@ -319,7 +321,8 @@ fn a_target_that_nobody_can_be_is_said_at_plan_time() {
         raft(3),
         None,
         r#"{"partition":{"shape":{"isolate-one":{"target":"source"}}}}"#,
-        "injection 0: partition: the target `source` means the node that triggered the fault, but the fault has no trigger; add a `when`, or change the target",
+        "injection 0: partition: the fault targets `source` (the node that triggered it) but has \
+         no trigger; add a `when` field, or change the target",
     );
     let coordinator =
         r#"{"kill":{"target":{"coordinator":{"key_pick":3,"order":["n1","n2","n3"]}}}}"#;
@@ -372,7 +375,8 @@ fn an_event_that_cannot_come_is_said_at_plan_time() {
     check(
         &etcd,
         r#"{"append":{}}"#,
-        "`append`: etcd does not report when it appends to its log; use `before-fsync`, `before-packet` or `operations`, which work with every system",
+        "the trigger `append` does not work with etcd, which does not report log appends; use \
+         `before-fsync`, `before-packet` or `operations`, which work with every system",
     );
     check(&etcd, r#"{"leader-elected":{}}"#, "");
     check(&etcd, r#"{"before-fsync":{"nth":9,"on":"leader"}}"#, "");

@@ -150,7 +150,8 @@ fn head(report: &Report, of: &Material<'_>, summary: &Summary<'_>) -> Markup {
             }
             @if let Some(setting) = &summary.setting {
                 li {
-                    "The configuration allows this anomaly: " (setting.allows) ". To prevent it, use " code { (setting.forbids) } "."
+                    "The configuration allows this anomaly: " (setting.allows)
+                    ". To prevent it, use " code { (setting.forbids) } "."
                 }
             }
         }
@@ -256,8 +257,8 @@ fn when(axis: &Axis) -> Markup {
         }
         @if drawn < all {
             p.note {
-                (count(drawn)) " of " (count(all)) " operations are drawn individually: the unusual ones (such as slow \
-                     operations), "
+                (count(drawn)) " of " (count(all)) " operations are drawn individually: "
+                "the unusual ones (such as slow operations), "
                 "and a uniform sample of the rest. The tables include all operations."
             }
         }

@@ -215,9 +215,12 @@ mod tests {
             settings.starts(Path::new(program)).expect_err("it does not run it")
         };
         let other = refusal("mystore --ip $IP", "/v3/mystore-3.0");
-        assert!(other.ends_with("write `run = \"$PROGRAM --ip $IP\"`"), "{other}");
+        assert!(other.ends_with("change the command to `run = \"$PROGRAM --ip $IP\"`"), "{other}");
         let script = refusal("python3 $FILES/store.py $IP", "/v1/mystore");
-        assert!(script.ends_with("write `run = \"python3 $PROGRAM $IP\"`"), "{script}");
+        assert!(
+            script.ends_with("change the command to `run = \"python3 $PROGRAM $IP\"`"),
+            "{script}"
+        );
     }
 
     #[test]

@@ -112,8 +112,8 @@ fn a_disk_that_lies_fails_in_no_other_way_and_one_that_fails_does_not_lie() {
     for fault in faults {
         assert_eq!(
             resolved(fault, &lying).unwrap_err().to_string(),
-            "no node can be targeted: n1 is on a disk that ignores fsync, so no other disk fault \
-             could be verified there"
+            "no node can be targeted: n1 is using a disk that ignores fsync, which prevents \
+             Squall from verifying another disk fault"
         );
         let failing = resolved(fault, &State::default()).unwrap().state;
         assert_eq!(
@@ -134,7 +134,7 @@ fn a_disk_that_is_slower_already_is_not_slowed_by_a_milder_rate() {
     let now = resolved(&rate(64), &State::default()).unwrap().state;
     assert_eq!(
         resolved(&rate(64), &now).unwrap_err().to_string(),
-        "node n1 is already affected at least as badly by another disk fault"
+        "node n1 is already affected by an equal or more severe disk fault"
     );
     assert!(resolved(&rate(65), &now).is_err() && resolved(&rate(63), &now).is_ok());
 }

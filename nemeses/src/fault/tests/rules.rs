@@ -227,8 +227,7 @@ fn the_source_of_an_event_is_hit_if_there_was_one() {
     let skipped = fault.resolve(&nodes(3), &State::default(), &Roles::default()).unwrap_err();
     assert_eq!(
         skipped.to_string(),
-        "the fault targets the node on which its trigger occurred, but it was not triggered by an \
-         event on a node"
+        "the fault targets the node that triggered it, but no node triggered this fault"
     );
 }
 

@@ -131,14 +131,17 @@ fn what_hits_one_by_its_nature_takes_no_several() {
         let refused = fault(json!({kind: {"target": majority}})).validate(&nodes(5)).unwrap_err();
         assert_eq!(
             refused,
-            format!("a `majority` is several nodes, but a `{kind}` fault can target only one")
+            format!(
+                "the target `majority` selects several nodes, but a `{kind}` fault can target \
+                only one"
+            )
         );
     }
     let power =
         fault(json!({"power": {"hits": {"one": majority}}})).validate(&nodes(5)).unwrap_err();
     assert_eq!(
         power,
-        "`one` targets a single node, but a `majority` is several nodes; use `hits = \
+        "`one` takes a single node, but the target `majority` selects several nodes; use `hits = \
          \"majority\"` instead"
     );
     let short = killed("majority", &["n1", "n2"], None).validate(&nodes(5)).unwrap_err();

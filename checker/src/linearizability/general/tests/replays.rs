@@ -249,6 +249,10 @@ fn two_orders_may_not_share_an_object() {
     let wrong = replay(&history, ModelChoice::Register, &[order("[0]"), order("[1]")]).unwrap_err();
     assert_eq!(
         (wrong.proof, wrong.why.as_str()),
-        (Some(1), "operation 1 belongs to an object for which the proof has another order")
+        (
+            Some(1),
+            "operation 1 belongs to an object that a different order in the proof already \
+            covers"
+        )
     );
 }
