@@ -368,7 +368,7 @@ fn say_not_here(left_out: &BTreeMap<String, String>) {
     }
     for (why, kinds) in by_reason {
         let plural = if kinds.len() > 1 { "s" } else { "" };
-        stdout::note(&format!("skipping fault{plural} {}: {why}", kinds.join(", ")));
+        stdout::note(&format!("omitted the fault{plural} {}: {why}", kinds.join(", ")));
     }
 }
 

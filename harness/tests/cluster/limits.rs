@@ -195,7 +195,7 @@ fn what_the_machine_refuses_is_left_out_of_all_and_an_error_if_named() {
 
     let (code, stdout, stderr) = covered("--faults gentle --fault-every 300ms --fault-for 150ms");
     assert!(
-        stderr.contains("skipping fault cpu: cannot limit cpu with a cgroup: cannot create "),
+        stderr.contains("omitted the fault cpu: cannot limit cpu with a cgroup: cannot create "),
         "{stderr}"
     );
     assert!(matches!(code, Some(0 | 3)), "{stdout}{stderr}");

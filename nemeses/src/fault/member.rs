@@ -47,8 +47,8 @@ pub(super) const SHRINK: FaultInfo = FaultInfo {
 
 pub(super) const SECEDE: FaultInfo = FaultInfo {
     name: "secede",
-    about: "isolate the leader and ask it to remove all other members, which it must not be able \
-        to commit without a quorum; healing makes that node the leader again",
+    about: "isolate the leader and ask it to remove all other members, a change that a correct store \
+         cannot commit without a quorum; after healing, leadership is handed back to that node",
     needs: &[Capability::Membership, Capability::Leader],
     nodes_min: 3,
     mechanism: Mechanism::Cuts,

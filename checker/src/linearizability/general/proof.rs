@@ -173,7 +173,7 @@ pub(in crate::linearizability) fn claims_and_windows<M: Model>(
     match refuted {
         Ok(()) => Ok(None),
         Err(error) if error == TOO_LARGE => Ok(Some(format!(
-            "the proof's window for `{}` has too many operations to try every order",
+            "the proof for `{}` lists too many operations to verify by trying every order",
             proof.object
         ))),
         Err(error) => Err(error.to_string()),
