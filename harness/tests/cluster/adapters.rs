@@ -182,7 +182,11 @@ fn a_program_that_starts_another_one_is_named_with_it() {
     let said = run(&squall, &text, &["--program", "new-store"]);
     assert_eq!(exit_code(&said), 0, "{}", said.text());
     let named = format!("{files}/store.py, SHA-256 ");
-    assert!(said.stdout.contains("new-store started another program"), "{}", said.text());
+    assert!(
+        said.stdout.contains("new-store itself, but by a program that it started"),
+        "{}",
+        said.text()
+    );
     assert!(said.stdout.contains(&named), "{}", said.text());
     let kept = fs::read_to_string(squall.latest().join("program.json")).expect("a file");
     assert!(kept.contains("\"starts\""), "{kept}");

@@ -139,17 +139,17 @@ fn what_does_not_go_together_is_refused_in_a_sentence() {
         ("--lb --pcap", "remove `pcap`"),
         (
             "--lb --faults delay,kill,loss",
-            "links behind a load balancer can only be cut (`partition`), not degraded; remove \
+            "links behind a load balancer can be cut (`partition`) but not degraded; remove \
              delay, loss.",
         ),
         (
             "--lb --network kernel --faults delay",
-            "links behind a load balancer can only be cut (`partition`)",
+            "links behind a load balancer can be cut (`partition`) but not degraded",
         ),
         ("--overlay vxlan --network switch", "needs the network back end `kernel`"),
         (
             "--overlay vxlan --faults reset",
-            "links below an overlay network can only be cut (`partition`)",
+            "links below an overlay network can be cut (`partition`) but not degraded",
         ),
         ("--overlay gre", "invalid value 'gre'"),
         ("--overlay vxlan --lb", "remove one of them"),

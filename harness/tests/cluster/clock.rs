@@ -207,7 +207,7 @@ fn a_node_that_reads_the_clock_past_the_vdso_is_named_and_a_proxy_does_not_speak
     let run = run_etcd(&squall, &bin);
     assert!(
         run.stdout.contains(
-            "clock faults do not affect n1 (`perl`): it reads the clock through direct system calls"
+            "clock faults do not affect n1 (`perl`): the program reads the clock through direct"
         ),
         "{}",
         run.text()

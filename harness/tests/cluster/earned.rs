@@ -77,7 +77,7 @@ fn final_reads_find_the_node_that_serves_each_key() {
     let Some(squall) = sandbox_or_skip() else { return };
     describe(&squall, &format!("{STORE} shards"), "");
     let said = run(&squall, "--time 3s --faults none --seed 1", 0);
-    assert!(said.contains("all keys read at the end"), "{said}");
+    assert!(said.contains("all keys covered by the final reads"), "{said}");
 }
 
 #[test]

@@ -102,7 +102,11 @@ fn a_trace_rule_that_is_broken_stops_the_run_and_the_judge_confirms_it() {
         "{}",
         run.stdout
     );
-    assert!(run.stderr.contains(" ms after the last event involved)"), "{}", run.text());
+    assert!(
+        run.stderr.contains(" ms after the last trace event of the violation)"),
+        "{}",
+        run.text()
+    );
     let folder = squall.latest();
     let history = fs::read_to_string(folder.join("history.jsonl")).expect("the run left a history");
     let events =

@@ -218,7 +218,7 @@ fn a_client_that_does_transactions_only_is_told_which_workload_it_is_for() {
     }
     let run = squall.run(&["run", "lists.toml", "--seed", "4", "--time", "2s"]);
     assert_eq!(exit_code(&run), 255, "{}", run.text());
-    assert!(run.stdout.contains("add `--workload list-append`"), "{}", run.text());
+    assert!(run.stdout.contains("workload: `--workload list-append`"), "{}", run.text());
 }
 
 /// What a coordinator leaves undecided stays locked until it is back, and nothing is half done.
