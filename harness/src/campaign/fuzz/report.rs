@@ -290,6 +290,10 @@ pub(crate) fn bound(runs: &SystemRuns) -> String {
             "{release}{tier}: no violation in {decided}; with 95 % confidence, the violation rate \
              per run is below {bound}{hidden}"
         ),
+        // No upper bound below 100 % follows from runs that all failed.
+        invalid if runs.valid == 0 => {
+            format!("{release}{tier}: {invalid} of {decided} had a violation")
+        }
         invalid => format!(
             "{release}{tier}: {invalid} of {decided} had a violation; with 95 % confidence, the \
              violation rate per run is below {bound}{hidden}"

@@ -65,7 +65,7 @@ fn others(of: &Material<'_>, others: &[Violation], more: usize) -> Markup {
     let (proved, named): (Vec<_>, Vec<_>) =
         others.iter().partition(|violation| violation.witness.is_some());
     html! {
-        @if !proved.is_empty() { h3 { (others.len() + more) " more objects violate the rule" } }
+        @if !proved.is_empty() { h3 { "Other objects that violate the rule: " (others.len() + more) } }
         @let (listed, rest) = proved.split_at(proved.len().min(LISTED_MAX));
         @for violation in listed { (other(violation, proof(of, violation))) }
         @if !rest.is_empty() {
