@@ -44,17 +44,19 @@ pub struct NodeArgs {
     /// Name and address of a cluster member; repeat for every member, including this node
     #[arg(long = "peer", value_name = "NAME=IP:PORT", required = true, value_parser = parse_peer)]
     pub peers: Vec<(String, SocketAddr)>,
-    /// Directory for the write-ahead log and the node's incarnation number
+    /// Directory for the write-ahead log and the node's incarnation number, which increases with
+    /// each restart
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
     /// File to append the event trace to
     #[arg(long, value_name = "FILE")]
     pub trace: PathBuf,
-    /// Unix socket to notify of every trace line; the node waits for a response before it continues
+    /// Unix socket to notify of every trace event. The node waits for a response before it
+    /// continues, so that Squall can inject a fault exactly at that event
     #[arg(long, value_name = "FILE")]
     pub trace_gate: Option<PathBuf>,
-    /// How many times any node of the cluster has been started, including this start. The node uses
-    /// it to make its Lamport timestamps higher than those from earlier starts
+    /// Total number of node starts in the cluster so far, including this one. The node uses this
+    /// number to keep its Lamport timestamps above those issued before it started
     #[arg(long, value_name = "COUNT", env = "SQUALL_START")]
     pub start: Option<u64>,
     /// Seed for reconnect delays and Raft election timeouts; random by default

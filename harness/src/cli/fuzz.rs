@@ -29,8 +29,8 @@ pub(super) struct FuzzArgs {
     #[arg(value_name = "SYSTEM")]
     systems: Vec<String>,
 
-    /// Time to spend searching; failures found by then are still rerun afterwards [default: 1h,
-    /// unless `--runs` is given]
+    /// Time to spend searching for failures. The campaign can take longer, because Squall then
+    /// finishes rerunning the failures that it found [default: 1h, unless `--runs` is given]
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     budget: Option<u64>,
 
@@ -69,8 +69,8 @@ pub(super) struct FuzzArgs {
     #[arg(long, value_name = "DIR")]
     corpus: Option<PathBuf>,
 
-    /// Maximum size of the results directory, such as 500MB or 2GiB. Example runs of failures are
-    /// deleted first to stay within the limit
+    /// Maximum size of the results directory, such as 500MB or 2GiB. To stay within the limit,
+    /// Squall deletes saved runs, starting with extra runs of the same failure
     #[arg(long, value_name = "SIZE", default_value = "2GiB", value_parser = parse_size)]
     keep: u64,
 

@@ -18,8 +18,9 @@ use crate::report::stdout;
 /// What `squall init` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct InitArgs {
-    /// Template to use, or a container image: a name such as `mystore:dev`, or a file written by
-    /// `docker save` [default: an example store with a deliberate bug for the first run to find]
+    /// Template to start from (listed below), or a container image to write a cluster file for. An
+    /// image is a name such as `mystore:dev`, or a file written by `docker save` [default: an
+    /// example store with a deliberate bug, which `squall run` then finds]
     #[arg(value_name = "KIND", value_parser = KindParser)]
     kind: Option<Kind>,
 

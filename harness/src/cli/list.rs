@@ -26,7 +26,8 @@ enum What {
     Workloads,
     /// Faults that Squall can inject, and what each needs from the machine and the store
     Faults,
-    /// Bugs planted in the built-in stores for `squall zoo` to find, with their sources
+    /// Bugs planted in the built-in stores for `squall zoo` to find, with the bug reports or papers
+    /// that they are based on
     Bugs,
 }
 

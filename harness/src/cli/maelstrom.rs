@@ -9,8 +9,8 @@ use crate::systems::maelstrom::{PORT, SET, bridge, client};
 /// What `squall maelstrom` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct MaelstromArgs {
-    /// TCP port of the adapter that Squall runs next to each node; must match `port` in the cluster
-    /// file
+    /// TCP port of the adapter that relays messages to and from each node's stdin and stdout; must
+    /// match `port` in the cluster file
     #[arg(long, value_name = "PORT", default_value_t = PORT)]
     port: u16,
 
@@ -19,8 +19,9 @@ pub(super) struct MaelstromArgs {
     #[arg(long, conflicts_with = "program")]
     client: bool,
 
-    /// Which Maelstrom protocol the nodes implement for adding to and reading a set. Specify this
-    /// option only in the cluster file's `client` command; the nodes get it from there
+    /// Maelstrom workload whose messages the nodes use to add to a set and to read it. Specify this
+    /// option only in the cluster file's `client` command; Squall passes the value on to the
+    /// adapter of each node
     #[arg(long, value_enum, default_value = "g-set", env = SET, hide_env = true)]
     set: client::SetKind,
 

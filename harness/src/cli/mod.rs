@@ -111,8 +111,9 @@ enum Verb {
     Sim(Flags<Box<sim::SimArgs>>),
     /// Run a fuzzing campaign: many runs with random settings and faults, and one verdict
     ///
-    /// Similar failures are grouped. In each group, Squall reruns and minimizes the first failed
-    /// run and every tenth one, using at most a fifth of the campaign time.
+    /// Squall groups similar failures. It reruns and minimizes the first failure of each group, and
+    /// every tenth failure after that, in case the group hides a second bug. Minimizing uses at
+    /// most a fifth of the campaign time.
     Fuzz(Flags<fuzz::FuzzArgs>),
     /// Combine the results of `squall fuzz --shard` from several machines into one verdict
     Merge(Flags<fuzz::MergeArgs>),
@@ -239,7 +240,8 @@ struct DoctorArgs {
     #[arg(long)]
     json: bool,
     /// Time to wait for a node restart, and for a failover, during the client self-test [default:
-    /// 45s, or longer if the cluster file sets `returns` or `takes_over`]
+    /// 45s, or longer if the cluster file sets long restart or failover times (`returns`,
+    /// `takes_over`)]
     #[arg(long, value_name = "TIME", requires = "file", value_parser = crate::parse::duration::parse_time_ms)]
     wait: Option<u64>,
     /// Exit when the parent process exits

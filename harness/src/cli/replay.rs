@@ -40,7 +40,8 @@ pub(super) struct ReplayArgs {
     input: PathBuf,
 
     /// Number of runs; with more than one, the summary reports how often the violation recurred
-    /// [default: 1; 20 with `--level best`]
+    /// [default: 1; 20 with `--level best`; 100 with `--level simulator`; at most 1000 with
+    /// `--until-fail`]
     #[arg(long, value_name = "NUM", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     runs: Option<u32>,
 
@@ -48,14 +49,14 @@ pub(super) struct ReplayArgs {
     #[arg(long)]
     until_fail: bool,
 
-    /// How to choose the timing and the target nodes when the original run's faults are injected
-    /// again [default: recorded]
+    /// How to replay the original run's faults: when each fault starts, and which nodes it targets
+    /// [default: `recorded`; with `--fixed`, the level at which the failure rate was measured]
     #[arg(long, value_name = "LEVEL", value_enum)]
     level: Option<Level>,
 
-    /// Verify a fix: rerun until enough runs have passed to rule out the old failure rate with 95 %
-    /// confidence. RATE is FAILURES/RUNS, such as 9/20 [default: the rate that `squall replay
-    /// --runs` measured for this run]
+    /// Verify a fix: rerun until enough runs have passed to show, with 95 % confidence, that the
+    /// failure rate is lower than before the fix. RATE is the rate before the fix as FAILURES/RUNS,
+    /// such as 9/20 [default: the rate that `squall replay --runs` last measured for this run]
     #[arg(
         long,
         value_name = "RATE",
@@ -65,9 +66,9 @@ pub(super) struct ReplayArgs {
     )]
     fixed: Option<Option<Measured>>,
 
-    /// Replay a run recorded with `squall run --exact`, byte for byte. Any other run is rerun and
-    /// recorded in an emulated machine; add `--until-fail` to try new seeds until the violation
-    /// recurs
+    /// Replay a run recorded with `squall run --exact`, byte for byte. If the run was not recorded
+    /// that way, rerun its plan in a QEMU virtual machine and record the new run; add
+    /// `--until-fail` to try new seeds until the violation recurs
     #[arg(long, conflicts_with_all = ["level", "fixed", "print_plan"])]
     exact: bool,
 
@@ -75,12 +76,13 @@ pub(super) struct ReplayArgs {
     #[arg(long, value_name = "TIME", value_parser = exact::parse_moment_ms, requires = "exact")]
     at: Option<u64>,
 
-    /// With `--at`: record and check this many alternative executions that diverge at that time
+    /// With `--at`: continue the run from that time this many times, each with slightly different
+    /// timing, and record and check each continuation
     #[arg(long, value_name = "NUM", requires = "at", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     branch: Option<u32>,
 
-    /// With `--at`: pause the emulated machine at that time, and wait for a debugger on this port
-    /// of 127.0.0.1
+    /// With `--at`: pause the virtual machine at that time, and wait for a debugger on this port of
+    /// 127.0.0.1
     #[arg(long, value_name = "PORT", requires = "at", conflicts_with = "branch", value_parser = clap::value_parser!(u16).range(1024..))]
     gdb: Option<u16>,
 

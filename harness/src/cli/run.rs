@@ -48,8 +48,8 @@ pub(super) struct RunArgs {
     #[command(flatten)]
     plan_args: PlanArgs,
 
-    /// Run this plan file (JSON or TOML, at most 100000 injections) instead of generating a plan;
-    /// `-` reads standard input. If SYSTEM is a cluster file, its current contents replace the
+    /// Run this plan file (JSON or TOML, with at most 100000 faults) instead of generating a plan;
+    /// `-` reads standard input. If SYSTEM is a cluster file, Squall uses that file instead of the
     /// copy stored in the plan
     #[arg(long, value_name = "FILE", conflicts_with_all = PLAN_ARGUMENTS[1..].iter().copied())]
     plan: Option<PathBuf>,
@@ -97,7 +97,7 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "KINDS", hide = true, requires = "plan")]
     asked: Option<String>,
 
-    /// Record the run in an emulated machine, so that `squall replay RUN --exact` reproduces it
+    /// Record the run in a QEMU virtual machine, so that `squall replay RUN --exact` reproduces it
     /// byte for byte. Clients send 100 operations per second unless `--rate` is given
     #[arg(long, conflicts_with_all = ["runs", "stop_on_violation", "upgrade_from", "pcap", "live"])]
     exact: bool,

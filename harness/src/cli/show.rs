@@ -24,8 +24,8 @@ pub(super) struct ShowArgs {
     #[arg(long = "op", value_name = "NUM", required_unless_present = "at")]
     number: Option<u32>,
 
-    /// Show the nodes' files and logs as they were at this time on the report's timeline, instead
-    /// of an operation. Requires a run recorded with `--exact`
+    /// Instead of printing an operation, show the nodes' files and logs as they were at this time
+    /// on the report's timeline, such as `5.5s`. Requires a run recorded with `--exact`
     #[arg(long, value_name = "TIME", value_parser = exact::parse_moment_ms, conflicts_with = "number")]
     at: Option<u64>,
 

@@ -28,8 +28,8 @@ pub(super) struct ZooArgs {
     #[arg(long, value_name = "NUM")]
     runs: Option<u32>,
 
-    /// Stop once all planted bugs have been found and each bug-free store (the check for false
-    /// positives) has been tested
+    /// Stop once all planted bugs have been found, and each store has also been tested without a
+    /// bug to check for false positives
     #[arg(long)]
     until_found: bool,
 
@@ -48,7 +48,7 @@ pub(super) struct ZooArgs {
     seed: Option<u64>,
 
     /// Before the real runs, test each planted bug and each bug-free store this many times in the
-    /// simulator. These results get a separate column and do not count towards the score
+    /// simulator. These results get a separate column and do not count towards the detection rate
     #[arg(long, value_name = "NUM", default_value_t = 0)]
     simulated: u32,
 

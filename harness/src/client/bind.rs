@@ -9,16 +9,18 @@ use serde::{Deserialize, Serialize};
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Bind {
-    /// Each client always uses the same node (client i uses node i mod n), so the minority side of
-    /// a partition is tested too.
+    /// Stay on the same node, even after an error, so that both sides of a partition get requests.
+    /// Exception: if Squall cannot query the store for its leader, clients follow redirects.
     #[default]
     Node,
-    /// Switch to the next node after each failed operation.
+    /// After an error, switch to the node that the response redirects to, or else to the next node
+    /// in the cluster.
     Any,
-    /// Use the node that reports itself as the leader; if there is no leader, try the next node.
+    /// Start on the node that reports itself as the leader. After an error, follow the redirect, or
+    /// else look up the leader again; if there is no leader, switch to the next node.
     Leader,
-    /// After a failed operation, follow the redirect to the leader, or else try the next node. Half
-    /// of the clients do not switch after a timeout, so a deposed leader still gets requests. One
-    /// client in five never switches, so both sides of a partition get requests.
+    /// Like `any`, with two exceptions. Half of the clients stay on their node after a timeout, so
+    /// that a deposed leader still gets requests. One client in five behaves as with `node`, so
+    /// that both sides of a partition get requests.
     Follow,
 }

@@ -49,7 +49,8 @@ The same read with one object per operation:
 /// How to read a history file.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct HistoryArgs {
-    /// Format of the history file [default: detected from its content]
+    /// Format of the history file; the end of `squall check --help` describes each format [default:
+    /// detected from the file's contents, which also works for other formats, such as CSV]
     #[arg(long, value_name = "FORMAT", value_parser = clap::builder::PossibleValuesParser::new(Format::ALL.map(Format::name)), help_heading = "History file")]
     pub(crate) format: Option<String>,
 
@@ -83,17 +84,19 @@ pub(crate) struct MeaningArgs {
     init: Option<EdnValue>,
 
     /// Whether to order events by their timestamps or by their position in the file [default:
-    /// whichever the file provides; both are tried if they disagree]
+    /// whichever the file provides; if the two orders disagree, Squall checks both, and reports
+    /// unknown if the verdicts differ]
     #[arg(long, value_name = "time|lines", value_enum, help_heading = "History file")]
     order: Option<By>,
 
-    /// Map Squall's field and operation names to the names used in the file, where Squall does not
-    /// recognize them: time=t_ns,process=worker,write=set,ttl=lifetime,ignore=trace_id
+    /// Names of fields and operations that Squall does not recognize, as comma-separated pairs of
+    /// Squall's name and the file's name, such as `time=t_ns,process=worker,write=set`.
+    /// `ignore=trace_id` ignores the field `trace_id`
     #[arg(long, value_name = "NAME=NAME_IN_FILE,…", help_heading = "History file")]
     fields: Vec<FieldNames>,
 
-    /// Whether `1`, `1.0`, `"1"` and `[1]` count as the same value [default: both interpretations
-    /// are tried]
+    /// Whether `1`, `1.0`, `"1"` and `[1]` count as the same value [default: Squall checks both
+    /// interpretations, and reports unknown if the verdicts differ]
     #[arg(long, value_name = "exact|alike", value_enum, help_heading = "History file")]
     values: Option<Numbers>,
 

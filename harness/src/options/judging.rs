@@ -28,9 +28,9 @@ pub(crate) struct JudgeArgs {
     #[arg(long, value_name = "MODEL", value_parser = ModelParser)]
     pub(crate) model: Option<ModelChoice>,
 
-    /// Shell command of a program that implements a custom model. The program receives JSON
-    /// requests and responds with the initial state and the possible states after each operation;
-    /// `--help` describes the protocol
+    /// Shell command that starts a custom model: a program that tells the checker the initial state
+    /// and the possible states after each operation. The end of `squall check --help` describes its
+    /// JSON protocol
     #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["model", "level", "init", "values", "proof", "verify"])]
     pub(crate) model_program: Option<String>,
 
@@ -38,9 +38,11 @@ pub(crate) struct JudgeArgs {
     #[arg(long, value_name = "TIME", requires = "model_program", value_parser = parse_time_ms)]
     model_timeout: Option<u64>,
 
-    /// Isolation level that the transactions (or plain reads and writes) must satisfy: ser, si, rr,
-    /// rc, pl-2, ra, causal, prefix or pl-1. Each can be prefixed with `session-` or `strong-`, and
-    /// full names are accepted too [default: the level in the history's header]
+    /// Isolation level that the transactions (or plain reads and writes) must satisfy: ser
+    /// (serializable), si (snapshot-isolation), rr (repeatable-read), prefix, causal, ra
+    /// (read-atomic), rc (monotonic-read-committed), pl-2 (read-committed) or pl-1
+    /// (read-uncommitted). Prefix a level with `session-` to also require each client's order, or
+    /// with `strong-` to require real-time order [default: the level in the history's header]
     #[arg(long, value_name = "LEVEL")]
     pub(crate) level: Option<Level>,
 

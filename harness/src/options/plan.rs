@@ -56,8 +56,9 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     time: Option<u64>,
 
-    /// Faults to inject: a comma-separated list of fault kinds, the name of a fault profile, `all`,
-    /// `none`, or `swarm` (a random subset of all kinds); see `squall list faults` [default: storm]
+    /// Faults to inject: a comma-separated list of fault kinds, a fault profile (a named set of
+    /// kinds), `all`, `none`, or `swarm` (a random subset of all kinds); see `squall list faults`
+    /// [default: the faults that the cluster file sets, otherwise the `storm` profile]
     #[arg(long, value_name = "KINDS", help_heading = "Faults")]
     faults: Option<String>,
 
@@ -65,9 +66,9 @@ pub(crate) struct PlanArgs {
     #[arg(skip)]
     usual_faults: OnceLock<String>,
 
-    /// Time between the starts of consecutive faults: 2s, or a range such as 500ms..3s. Without
-    /// this option and `--fault-for`, the fault phase is divided into equal slots. A plan can have
-    /// at most 100000 faults
+    /// Time between the starts of consecutive faults: 2s, or a range such as 500ms..3s. A plan can
+    /// have at most 100000 faults [default: depends on `--faults` and `--fault-for`; usually,
+    /// faults are spread evenly over the fault phase]
     #[arg(long, value_name = "TIMES", value_parser = parse_times_ms, help_heading = "Faults")]
     fault_every: Option<Times>,
 
@@ -79,8 +80,9 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "PERCENTS", value_parser = parse_percents, help_heading = "Faults")]
     fault_intensity: Option<Percents>,
 
-    /// For disk faults: the file system rules that decide when data is durable [default: the rules
-    /// that the store relies on]
+    /// For disk faults: which file system behavior to emulate. The rules decide what an fsync makes
+    /// durable, and therefore which data survives a power failure [default: `posix-strict` for the
+    /// built-in stores; `ext4-ordered` for etcd and cluster files]
     #[arg(long, value_name = "RULES", value_enum, help_heading = "Faults")]
     disk_rules: Option<DiskRules>,
 
@@ -89,20 +91,21 @@ pub(crate) struct PlanArgs {
     #[arg(long, help_heading = "Faults")]
     flush_after_setup: bool,
 
-    /// Network back end: `kernel` degrades links with netem or an emulation of it; `switch` is a
-    /// user-space switch that supports every link fault [default: Squall tries kernel, switch, then
-    /// kernel with NFQUEUE, and uses the first that supports the plan on this machine]
+    /// How the network between the nodes is implemented: `kernel` uses Linux virtual Ethernet
+    /// devices and a router; `switch` uses a user-space switch, which supports every link fault
+    /// [default: the first of these that can inject the plan's faults on this machine: `kernel`,
+    /// `switch`, then `kernel` with packets passed to Squall through NFQUEUE]
     #[arg(long, value_name = "NAME", value_parser = parse_network, help_heading = "Network")]
     network: Option<NetworkKind>,
 
     /// Capture all packets, in one file per node (`pcap/n1.pcap` and so on in the run directory).
-    /// Requires the `switch` network back end
+    /// Requires the `switch` network (see `--network`)
     #[arg(long, help_heading = "Network")]
     pcap: bool,
 
-    /// Workload that the clients run; see `squall list workloads` [default: for a cluster file, the
-    /// workloads that it declares; for the built-in stores, `mixed`, unless a load option such as
-    /// `--clients` or `--reads` is given; otherwise `register`]
+    /// Workload that the clients run; see `squall list workloads` [default: the workloads that the
+    /// cluster file declares; `mixed` for a built-in store with no load option such as `--clients`
+    /// or `--reads`; `register` in all other cases]
     #[arg(long, value_name = "NAME", help_heading = "Clients")]
     workload: Option<String>,
 
@@ -115,8 +118,9 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().clients, help_heading = "Clients")]
     clients: u32,
 
-    /// Number of clients that use the same key concurrently. Lower values find more bugs, because
-    /// overlapping writes can hide a lost write. At most 10, except for transactional workloads
+    /// Number of clients that use the same key concurrently. With many clients on a key, a lost
+    /// write is often overwritten before a read can detect the loss, so the maximum is 10 (except
+    /// for transactional workloads)
     #[arg(long, value_name = "NUM", default_value_t = workloads::Options::default().clients_per_key, help_heading = "Clients")]
     clients_per_key: u32,
 
@@ -153,7 +157,9 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "PERCENT", default_value_t = 0, help_heading = "Clients")]
     deletes: u32,
 
-    /// How a client retries an operation that did not succeed
+    /// Whether and how a client retries an operation that failed or has an unknown outcome. A
+    /// client stops retrying once three times `--operation-timeout` has passed, and never retries a
+    /// compare-and-set that found a different value. Transactional workloads do not support retries
     #[arg(long, value_name = "MODE", value_enum, default_value_t = RetryArg::None, help_heading = "Clients")]
     retry: RetryArg,
 
@@ -161,8 +167,10 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_time_ms, help_heading = "Clients")]
     operation_timeout: u64,
 
-    /// Which node a client sends its operations to [default: `follow` for the `raft` store,
-    /// otherwise `node`]
+    /// How each client chooses the node for its operations. Clients start evenly spread over the
+    /// nodes. Below, an error is a timeout, a connection failure or a rejected request, but not a
+    /// compare-and-set mismatch or a transaction conflict [default: `follow` for the `raft` store
+    /// and for cluster files that set `leader`, otherwise `node`]
     #[arg(long, value_name = "POLICY", value_enum, help_heading = "Clients")]
     bind: Option<Bind>,
 
@@ -172,7 +180,7 @@ pub(crate) struct PlanArgs {
 
     /// For the `raft` and `etcd` stores: number of spare nodes that membership faults can add to
     /// the cluster. Spares are numbered after the initial members and start when first needed
-    /// [default: as many as the fault schedule can use, up to 4]
+    /// [default: as many as the planned membership faults need, up to 4]
     #[arg(long, value_name = "NUM", help_heading = "System", value_parser = clap::value_parser!(u32).range(..=i64::from(SPARES_MAX)))]
     spares: Option<u32>,
 
@@ -190,8 +198,8 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "NUM", help_heading = "System")]
     w: Option<u32>,
 
-    /// For the `quorum` store: disable write-back, so that a read returns before the value it read
-    /// is durable on a quorum
+    /// For the `quorum` store: return the result of a read without first writing that value back to
+    /// a quorum of replicas
     #[arg(long, help_heading = "System")]
     no_write_back: bool,
 
@@ -231,12 +239,14 @@ pub(crate) struct PlanArgs {
 /// [`Retry`], as it is typed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum RetryArg {
-    /// Do not retry: an operation takes effect at most once
+    /// Never retry, so an operation takes effect at most once
     None,
-    /// Retry as a new operation, so it may take effect more than once (at least once)
+    /// Make up to 5 attempts, each as a new request. The store cannot recognize a retry, so an
+    /// operation can take effect more than once
     Blind,
-    /// Retry with the same idempotency key: the operation takes effect exactly once if the store
-    /// supports client sessions
+    /// Make up to 5 attempts (30 after an unknown outcome), all with the same idempotency key. A
+    /// store with client sessions, such as `raft`, recognizes the key and does not apply the
+    /// operation twice
     Idempotent,
 }
 
@@ -253,11 +263,12 @@ impl From<RetryArg> for Retry {
 /// [`Rules`], as they are typed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum DiskRules {
-    /// A file's data is durable after an fsync of the file, and its name after an fsync of the
-    /// directory
+    /// Only what POSIX guarantees. A file's contents are durable after an fsync of the file.
+    /// Creating, renaming or deleting a file is durable only after an fsync of its directory
     PosixStrict,
-    /// Like ext4: directory changes are journalled in order, and a file's data is made durable
-    /// before the file is renamed over another
+    /// Like ext4 with `data=ordered`, which loses less data. Directory changes become durable in
+    /// order, and an fsync of a changed file also makes all earlier directory changes durable. If a
+    /// file is renamed over another, its contents become durable no later than the rename
     Ext4Ordered,
 }
 

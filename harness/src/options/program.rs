@@ -13,9 +13,10 @@ use crate::systems::program::{Candidate, Program};
 /// The option, as each command takes it.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct ProgramArgs {
-    /// Program under test. For a cluster file, this replaces `$PROGRAM` or the container `image`;
-    /// for etcd, it is an `etcd` binary; for the built-in stores, another build of `squall`
-    /// [default: the program in the cluster file, the installed `etcd`, or this binary]
+    /// Program under test. For a cluster file, this sets the variable `$PROGRAM` in its commands,
+    /// or replaces its container `image`; for etcd, it is an `etcd` binary; for the built-in
+    /// stores, another build of `squall` [default: the program in the cluster file, the installed
+    /// `etcd`, or this binary]
     #[arg(long, value_name = "PATH")]
     pub(crate) program: Option<PathBuf>,
 }

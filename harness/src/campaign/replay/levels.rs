@@ -30,24 +30,26 @@ const HITS: u32 = 3;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Level {
-    /// Inject the faults at the recorded times, on the recorded nodes
+    /// Inject each fault at the same time and on the same nodes as in the original run
     Recorded,
-    /// Run the original plan; a fault that targets a role, such as the leader, affects whichever
-    /// node has that role in the new run
+    /// Rerun the plan that the original seed generated, and choose the target nodes again: a fault
+    /// that targets a role, such as the leader, affects whichever node has that role in the new run
     Seed,
-    /// Start each fault when the event that preceded it in the original run recurs (such as a log
-    /// append), and target a node with the same role as before
+    /// Start each fault on the same kind of event that preceded it in the original run: an election
+    /// or a log append or, if the store reports neither, the same number of completed operations.
+    /// The fault targets a node in the same role (leader or follower) as before
     Events,
-    /// Like `events`, but trigger on a log append at the leader, before the entry is replicated
+    /// Like `events`, but a fault that waits for a log append always waits for one on the leader,
+    /// and starts before the entry is replicated
     Leader,
     /// Like `leader`, but replace each leadership transfer or membership change with a pause of the
-    /// leader
+    /// leader for at least 1s
     Stall,
-    /// Try each level above up to 10 times, and use the one that reproduces the violation most
-    /// often
+    /// Try each of the five levels above up to 10 times, then replay with the level that reproduced
+    /// the violation most often
     Best,
-    /// Run the plan in the deterministic simulator, with a new seed for each run (quorum and raft
-    /// only)
+    /// Run the plan in the deterministic simulator instead of a real cluster, with a new seed for
+    /// each run (only for the `quorum` and `raft` stores)
     Simulator,
 }
 

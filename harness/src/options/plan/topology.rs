@@ -34,7 +34,7 @@ pub(super) struct TopologyArgs {
     spines: Option<u32>,
 
     /// One-way latency between racks in a zone, between zones in a region, and between regions:
-    /// racks=500us,zones=2ms,regions=40ms. Requires the `switch` network back end
+    /// racks=500us,zones=2ms,regions=40ms. Requires the `switch` network (see `--network`)
     #[arg(long, value_name = "TIMES", requires = "topology", value_parser = parse_latency, help_heading = "Topology")]
     latency: Option<Latency>,
 
@@ -44,12 +44,12 @@ pub(super) struct TopologyArgs {
     placement: Option<Placement>,
 
     /// Put a load balancer in front of the nodes: clients connect to one address, and NAT
-    /// distributes their connections. Requires the `kernel` network back end
+    /// distributes their connections. Requires the `kernel` network (see `--network`)
     #[arg(long, help_heading = "Network")]
     pub(super) lb: bool,
 
     /// Connect nodes and clients through an overlay network with an MTU of 1450 bytes. Requires the
-    /// `kernel` network back end
+    /// `kernel` network (see `--network`)
     #[arg(long, value_name = "KIND", value_enum, help_heading = "Network")]
     pub(super) overlay: Option<Overlay>,
 }
@@ -61,7 +61,7 @@ pub(super) const ARGUMENTS: [&str; 7] =
 /// Where replicas of a key may be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Placement {
-    /// In hash ring order
+    /// On consecutive nodes of the hash ring, ignoring the topology
     Ring,
     /// In different racks
     Rack,
