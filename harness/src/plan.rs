@@ -443,8 +443,8 @@ impl Plan {
         }
         if self.generator != this_generator() {
             return Err(format!(
-                "`generator` is `{}`, but this version of Squall uses the random number generator \
-                 {}",
+                "the plan was made with the random number generator `{}` (field `generator`), but \
+                 this version of Squall uses {}",
                 self.generator,
                 this_generator()
             ));

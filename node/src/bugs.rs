@@ -115,7 +115,8 @@ bugs! {
         faults ["partition"], settings [];
     R10, Raft, "a follower does not check the term of the preceding log entry", breaks "log matching", source "willemt/raft 3fc7f32",
         faults ["partition", "kill"], schedule ["--fault-every", "600ms..1s", "--fault-for", "1s..2s"], settings [];
-    R11, Raft, "a follower discards the log entries after each append, even if they do not conflict", breaks "committed entries are never lost", source "databendlabs/openraft 9540c904, 71a290cd",
+    R11, Raft, "a follower that receives an entry it already has discards all later entries in its log, \
+         although they do not conflict", breaks "committed entries are never lost", source "databendlabs/openraft 9540c904, 71a290cd",
         faults ["partition"], settings [];
     R13, Raft, "a follower adopts the leader's commit index even if their logs do not match", breaks "state machine safety", source "scylladb/scylladb#10578, #9965; willemt/raft 9de8af4",
         faults ["partition", "pause"], settings [];

@@ -111,8 +111,8 @@ impl Options {
                 !shared.contains(&clients_per_key),
                 format!(
                     "`clients_per_key` is {clients_per_key}; it must be from \
-                     {CLIENTS_PER_KEY_MIN} to {most} (fewer clients produce no concurrency, and \
-                     more clients overwrite values so often that lost writes go unnoticed)"
+                     {CLIENTS_PER_KEY_MIN} to {most} (with fewer clients there is no concurrency; \
+                     with more, values are overwritten so often that lost writes go unnoticed)"
                 ),
             ),
             (

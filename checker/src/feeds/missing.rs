@@ -220,8 +220,8 @@ impl<'a> Missing<'a> {
         }
         if write.is_ambiguous {
             evidence.push(
-                "every delivered event that could match this write is needed to explain a \
-                 different write"
+                "other writes account for all delivered events that match this write, so this \
+                 write has no event of its own"
                     .into(),
             );
         }

@@ -114,8 +114,8 @@ pub(super) fn event_without_write(
     Some(Broken {
         rule: Rule::Unexplained,
         message: format!(
-            "{} delivered {} too many times or out of order: no write is left that could have \
-             produced this event at this point in the feed",
+            "{} delivered {} too many times or out of order: every write that could have produced \
+             this event by then is already matched to another event",
             words::feed(opening),
             words::event(context, &opening.items[item])
         ),

@@ -145,7 +145,10 @@ fn went_back(object: &Object<'_>, first: (i64, usize), second: (i64, usize)) -> 
             words.began(second.1),
             second.0
         ),
-        because: vec!["every addition increases the counter".into()],
+        because: vec![
+            "every addition increases the counter, so a later addition must return a higher value"
+                .into(),
+        ],
         exhibits: vec![Exhibit::whole(first.1), Exhibit::whole(second.1)],
         heart: (second.1, format!("was already {}", first.0)),
     }
@@ -173,8 +176,8 @@ fn out_of_bounds(
         format!("{}, but the counter cannot have had that value at that time", got(new))
     } else {
         format!(
-            "{}, which cannot be the counter's new value, and {}, which cannot be the counter's \
-             previous value",
+            "{}, which cannot be the counter's value after that addition, and {}, which cannot be \
+             the counter's value before that addition",
             got(new),
             got(old)
         )
@@ -185,7 +188,7 @@ fn out_of_bounds(
     let heart = if new.act.ended_ns > old.act.ended_ns { new } else { old };
     let exhibits = named.iter().copied().map(Exhibit::whole);
     Breach {
-        what: "returned a value that it cannot have had",
+        what: "returned an impossible value",
         sentence,
         because: vec![
             "either every addition must return the counter's new value, or every addition must \

@@ -95,8 +95,9 @@ fn judge(object: &Object<'_>, kind: Kind) -> Ruling {
             Ok(Some(released_unheld(object, place)))
         } else {
             Err(format!(
-                "`release` on line {} frees a lock that its process did not hold; the owner may \
-                 have been the same client under an earlier process number",
+                "`release` on line {} frees a lock that its process did not hold; this may be \
+                 legitimate, because a client gets a new process number after an unknown outcome, \
+                 and it may have acquired the lock under its old number",
                 object.history.operations[place].invoke_line()
             ))
         };

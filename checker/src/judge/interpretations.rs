@@ -96,7 +96,7 @@ fn judge_readings(
     let Some((doubted, _)) = others.first() else { return judgement };
     let mut ways = vec![(format!("`{}`", doubted.otherwise), &judgement)];
     ways.extend(others.iter().map(|(doubted, other)| (format!("`{}`", doubted.option), other)));
-    let what = "an unrecognized field may mark operations as failed";
+    let what = "the history has an unrecognized field that might mean that an operation failed";
     undecided(what, &ways, judgement.clone())
 }
 
@@ -218,8 +218,11 @@ fn judge_one(
             let what = "add or enqueue operations returned values that may or may not be the added \
                  elements (record only the element to avoid this)";
             let ways = [
-                ("each operation's argument taken as the element".to_owned(), &asked),
-                ("each operation's return value taken as the element".to_owned(), &returned),
+                ("each operation's argument treated as the added element".to_owned(), &asked),
+                (
+                    "each operation's return value treated as the added element".to_owned(),
+                    &returned,
+                ),
             ];
             undecided(what, &ways, asked.clone())
         }
@@ -414,15 +417,18 @@ fn judge_with_initial(
         Verdict::Invalid if flag.is_empty() || first.follows_read_of_null(history) => judgement,
         Verdict::Invalid => {
             let note = format!(
-                "checked with `{flag}`, because that value was read before any write of it was \
-                 invoked; the history is also invalid without the flag"
+                "checked with `{flag}`, because a read returned this initial value before any \
+                 write of the value was invoked; the history is also invalid without the flag"
             );
             Judgement { notes: with.notes.into_iter().chain([note]).collect(), ..with }
         }
         _ if flag.is_empty() => {
             let what = "some values were read before any write of them was invoked (record the earlier \
                  writes too)";
-            let as_read = ("those values taken as the registers' initial values".to_owned(), &with);
+            let as_read = (
+                "the values of those reads treated as the registers' initial values".to_owned(),
+                &with,
+            );
             undecided(what, &[as_null, as_read], judgement.clone())
         }
         _ => undecided(

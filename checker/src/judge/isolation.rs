@@ -21,8 +21,7 @@ use crate::verdict::Verdict;
 pub(super) const RULE: &str = "isolation";
 
 /// Why a level is undecided if the judge does not say more.
-pub(super) const NO_ORDER: &str =
-    "there are too many writes whose order cannot be inferred from the reads";
+pub(super) const NO_ORDER: &str = "the reads leave the order of too many writes unknown";
 
 /// What these levels say, with the faults that were in force.
 pub(super) fn of_levels(judging: &Judging<'_>, levels: Levels, timeline: &Timeline) -> Judged {
@@ -301,8 +300,8 @@ fn open(levels: &Levels) -> Option<String> {
         return Some(format!("undecided levels: {undecided}"));
     }
     Some(format!(
-        "undecided levels: {undecided}; the order of the writes to {} is unknown, but reading \
-         each key before writing it would reveal the order",
+        "undecided levels: {undecided}; the order of the writes to {} is unknown; to reveal the \
+         order, make each transaction read a key before writing it",
         levels.open_keys.join(", ")
     ))
 }

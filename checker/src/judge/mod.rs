@@ -346,8 +346,8 @@ fn notes(history: &History, timeline: &Timeline, traces: Traces<'_>) -> Vec<Stri
     if strangers > 0 {
         let lines = if strangers == 1 { "line that reports" } else { "lines that report" };
         notes.push(format!(
-            "ignored {strangers} {lines} `ok` or `fail` but cannot be matched to an invocation; \
-             the process there is a name, not a client number"
+            "ignored {strangers} {lines} `ok` or `fail` but cannot be matched to an invocation, \
+             because `process` is a name instead of a client number"
         ));
     }
     notes.extend(vacuity::unobserved(history));

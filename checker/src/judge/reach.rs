@@ -72,8 +72,9 @@ pub(super) fn unmoved_deadline(history: &History) -> Option<String> {
     let [node, call] = ["node", "call"]
         .map(|field| visible(line.value[field].as_str().unwrap_or_default(), NAME_CHARS_MAX));
     Some(format!(
-        "clock faults do not shift the wall-clock deadlines of {call}, which {node} uses, so a \
-         stall may be caused by Squall rather than by the store"
+        "clock faults do not shift the wall-clock deadlines of {call}, which {node} uses; such \
+         waits can last too long, so if the node stalls, the cause could be Squall rather than \
+         the store"
     ))
 }
 

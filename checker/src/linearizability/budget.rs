@@ -35,7 +35,7 @@ impl std::fmt::Display for Ended {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Ended::Configurations(count) => {
-                write!(f, "the search reached its limit of {count} configurations")
+                write!(f, "the search reached its limit of {count} configurations (search states)")
             }
             Ended::Bytes(bytes) => {
                 write!(f, "the search reached its memory limit of {bytes} bytes")

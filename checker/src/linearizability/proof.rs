@@ -66,7 +66,8 @@ impl Proof {
             }
             (Verdict::Unknown, None, None) => Ok(()),
             _ => Err(Rejection::of(
-                "the proof's fields do not match its verdict: evidence is missing or superfluous",
+                "the proof's fields do not match its verdict: a valid verdict needs only `order`, \
+                 an invalid one only `certificate`, and an unknown one neither",
             )),
         }
     }

@@ -169,11 +169,13 @@ pub fn invalid(
             )?;
             require(
                 check.before(one.returned_first, other.began_last),
-                "the certificate does not show that its first value precedes its second",
+                "the certificate does not show that the register held the first of its two values \
+                 before the second",
             )?;
             require(
                 check.before(other.returned_first, one.began_last),
-                "the certificate does not show that its second value precedes its first",
+                "the certificate does not show that the register held the second of its two \
+                 values before the first",
             )
         }
     }

@@ -212,7 +212,7 @@ impl ModelChoice {
             ModelChoice::TolerantSet => {
                 "add, read; the last read must contain every acknowledged element"
             }
-            ModelChoice::LongFork => "txn with one write, txn with only reads",
+            ModelChoice::LongFork => "txn; each transaction is either a single write or read-only",
             ModelChoice::Bank => "transfer, read; no balance may be negative",
             ModelChoice::OverdraftBank => "transfer, read",
             ModelChoice::OrderedQueue => {
@@ -232,7 +232,7 @@ impl ModelChoice {
                 "acquire, release; semaphore-2 has 2 permits, semaphore-3 has 3"
             }
             ModelChoice::PlainCounter => {
-                "add, inc, dec, read; the return values of adds are not checked"
+                "add, inc, dec, read; the value that an update returns is not checked"
             }
             ModelChoice::TolerantCounter => {
                 "add, inc, dec, read; only the final reads must be correct"

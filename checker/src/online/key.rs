@@ -136,7 +136,10 @@ impl Key {
         }
         if operation.invoked_ns < self.retired_before_ns {
             let late_ns = self.retired_before_ns - operation.invoked_ns;
-            return Some(self.leave(format!("an invocation was recorded {late_ns} ns too late")));
+            return Some(self.leave(format!(
+                "an invocation was recorded {late_ns} ns too late: the online checker had already \
+                 discarded its state for that part of the history"
+            )));
         }
         match operation.asked {
             Asked::Read => {}
@@ -184,7 +187,10 @@ impl Key {
         expected: Option<Value>,
     ) -> Result<(), LeftKey> {
         if !matches!(self.values.get(&value), None | Some(Entry::Refused { .. })) {
-            return Err(self.leave(format!("the value {integer} is written twice")));
+            return Err(self.leave(format!(
+                "the value {integer} is written twice, so the online checker cannot tell which \
+                 write a read observed"
+            )));
         }
         let write = Entry::Unread {
             write: place(operation.place),

@@ -14,8 +14,8 @@ use super::ruling::{Ruling, ruling};
 use super::writers::Writers;
 
 /// Why read uncommitted is undecided then.
-pub(super) const OPEN: &str = "an element was appended again after a failed append, so a read may have observed either \
-     attempt; append each element only once";
+pub(super) const OPEN: &str = "a client appended the same element again after a failed append, so the checker cannot tell \
+     which attempt a read observed; append each element only once";
 
 /// Transactions of which all orders are tried, many times for one witness.
 const TRIED_MAX: usize = 6;

@@ -150,7 +150,8 @@ pub(super) fn compare(args: &CompareArgs) -> Result<u8> {
     let choice = Choice::of(&played.cells, args.guarantee);
     let beside: Vec<_> = played.cells.iter().map(compare::beside).collect();
     let how = format!(
-        "seed {seed}, {} of {} s for each configuration and set of faults, in random order",
+        "seed {seed}; each combination of configuration and faults had {} of {} s, and all runs \
+         were made in random order",
         plural(args.repetitions.into(), "run"),
         options.time_ms as f64 / 1e3,
     );

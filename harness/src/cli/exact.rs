@@ -308,7 +308,8 @@ fn stutter(plan: &Plan, number: u32) -> Result<Injection> {
         "for_ms": timing.storm_ms,
         "fault": { "stutter": { "target": target, "stop_ms": stop_ms, "run_ms": run_ms } },
     });
-    codec::from_value(&injection).context("cannot add short pauses to the plan")
+    codec::from_value(&injection)
+        .context("cannot add the `stutter` fault (repeated short pauses) to the plan")
 }
 
 /// What `squall doctor` says of it.

@@ -74,7 +74,8 @@ pub(super) fn export(args: &ExportArgs) -> Result<u8> {
             return Err(usage(
                 "this history mixes transactions and single-key operations, which the EDN format \
                  cannot distinguish",
-                "use `--format sqh`, which keeps both",
+                "use `--format sqh` (Squall's binary format), which can hold both kinds of \
+                 operations",
             ));
         }
         Target::Edn => write_edn(&history, &options, &mut out),

@@ -30,7 +30,7 @@ pub(super) fn left_out_of_transactions(history: &History, begins_empty: bool) ->
     let refused = plural(read.n_silent as u64, "failed compare-and-set");
     read.open.or_else(|| {
         (read.n_silent > 0).then(|| {
-            format!("{refused} for which the history does not record the register's actual value")
+            format!("{refused} with no record of the value that the register held at the time")
         })
     })
 }

@@ -247,8 +247,8 @@ fn old_rate(given: Option<Measured>, input: &Input, out: &Path) -> Result<Measur
         let is_measured = |run: &RunFolder| kept(run).is_some_and(|rate| rate.hits > 0);
         let hint = match RunFolder::newest(out, is_measured) {
             Some(run) => format!(
-                "the most recently measured failure rate belongs to a different run; try `squall \
-                 replay {} --fixed`",
+                "a failure rate was measured for a different run; if you meant that run, use \
+                 `squall replay {} --fixed`",
                 pasted(run.root())
             ),
             None => {
@@ -300,7 +300,7 @@ impl Again<'_> {
             }
             let is_hit = seen.take(Left::by_last_run_in(&self.args.out), wanted.as_deref());
             stdout::note(&format!(
-                "run {number} of {most}: {} with the violation so far",
+                "finished run {number} of {most}; runs that reproduced the violation so far: {}",
                 seen.hits
             ));
             if is_hit && self.args.until_fail {

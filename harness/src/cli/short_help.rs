@@ -17,7 +17,7 @@ const COMMON: &[(&str, &str)] = &[
     ("nodes", "Number of nodes"),
     ("clients", "Number of clients"),
     ("rate", "Total operations per second"),
-    ("runs", "Number of runs; stops at a violation"),
+    ("runs", "Number of runs; stops at the first violation"),
     ("program", "Binary or container image to test"),
     ("out", "Directory for saved runs"),
     ("verbose", "Also print detailed statistics"),

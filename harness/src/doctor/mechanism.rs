@@ -75,11 +75,11 @@ catalogue! {
     Tmpfs = "tmpfs", Required, "private /tmp, /run and /dev/shm per node";
     /// A pid namespace with a fresh /proc: masked /proc mounts of containers refuse the second
     /// half.
-    PidNamespace = "pid-namespace", Required, "end all processes with the run; private /proc";
+    PidNamespace = "pid-namespace", Required, "process cleanup when a run ends; a private /proc";
     /// A network namespace with its loopback up.
     NetworkNamespace = "network-namespace", Required, "a separate network for each node";
     /// A veth pair whose peer is born in another namespace.
-    Veth = "veth", Required, "links between the nodes and the router";
+    Veth = "veth", Required, "virtual network links that connect the nodes";
     /// net.ipv4.ip_forward written inside.
     Forwarding = "ip-forwarding", Required, "routing between nodes";
     /// pidfd_open, pidfd_send_signal and poll, Linux 5.3.
@@ -105,13 +105,13 @@ catalogue! {
     /// The token bucket filter.
     Tbf = "tbf", Optional, "bandwidth limits on `--network kernel`";
     /// The hierarchical token bucket.
-    Htb = "htb", Optional, "a queue per link, for netem and tbf";
+    Htb = "htb", Optional, "separate delay and bandwidth faults for each link";
     /// The classifier-action qdisc.
     Clsact = "clsact", Optional, "dropping packets with BPF";
     /// A FUSE file system mounted inside, as far as it goes without a server.
     Fuse = "fuse", Optional, "disk faults: power loss, EIO, full disk, slow disk";
     /// A child traced, stopped and read.
-    Ptrace = "ptrace", Optional, "wall-clock faults, set up when a node starts";
+    Ptrace = "ptrace", Optional, "wall-clock faults (hooks into each node at startup)";
     /// A time namespace with another monotonic base.
     TimeNamespace = "time-namespace", Optional, "a separate monotonic clock per node";
     /// `newuidmap`, `newgidmap` and the numbers that they may map.

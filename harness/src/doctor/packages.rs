@@ -114,7 +114,7 @@ pub(super) fn modules(option: &str, names: &[&str], host: &Host) -> Vec<Mend> {
     if host.has_modules || host.container.is_some() {
         let place = if host.container.is_some() { " (on the container's host)" } else { "" };
         return vec![mend(
-            format!("the kernel module may not be loaded{place}"),
+            format!("a required kernel module might need to be loaded{place}"),
             sudo(&format!("modprobe -a {}", names.join(" ")), host),
         )];
     }
@@ -141,7 +141,9 @@ pub(super) fn extra_module(option: &str, name: &str, host: &Host) -> Vec<Mend> {
             format!("the kernel module {name} must be installed from a separate package{place}"),
             format!("{} && {load}", sudo(package, host)),
         )],
-        None => vec![mend(format!("the kernel module {name} may not be loaded{place}"), load)],
+        None => {
+            vec![mend(format!("the kernel module {name} might need to be loaded{place}"), load)]
+        }
     }
 }
 

@@ -130,7 +130,7 @@ fn of_oci(archive: &Archive) -> Result<(String, Vec<String>)> {
         };
         index = json(archive, &next)?;
     }
-    bail!("`index.json` does not lead to an image manifest")
+    bail!("cannot find an image manifest by following the references in `index.json`")
 }
 
 /// Where a blob is that is named by its hash. The hash of a manifest is checked by that of the

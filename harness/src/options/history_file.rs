@@ -208,7 +208,8 @@ fn unpack(file: &Path, out_dir: &Path) -> Result<Input> {
 pub(crate) fn refuse_unnamed(path: &Path) -> Result<()> {
     if path == Path::new(STANDARD_INPUT) || path.is_dir() {
         return Err(usage(
-            "a proof requires the history to be a single file, not standard input or a directory",
+            "`--proof` and `--verify` read the history twice, so it must be a single file, not \
+             standard input or a directory",
             "save the history to a file first",
         ));
     }

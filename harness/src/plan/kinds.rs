@@ -17,8 +17,8 @@ pub fn left_out(info: &FaultInfo, system: &SystemPlan, site: Site<'_>) -> Option
         ))
     };
     let lie = || {
-        let why = "this fault is outside the fault model of every system; list it in `--faults` to \
-             inject it anyway";
+        let why = "no system is expected to tolerate this fault; list it in `--faults` to inject it \
+             anyway";
         info.is_beyond_promises().then(|| why.to_owned())
     };
     impossible(info, system, site).or_else(disclaimed).or_else(lie)

@@ -136,7 +136,8 @@ pub(crate) fn add_restarts(plan: &mut Plan, and_back: bool) -> Result<(), String
         // The storm is two thirds of a run, or more.
         let least_s = (count * TURN_MS_MIN * 3 / 2).div_ceil(1_000) + 1;
         return Err(format!(
-            "the run is too short for {count} consecutive restarts; use `--time {least_s}s`"
+            "the run is too short for the {count} consecutive node restarts of the rolling \
+             upgrade; use `--time {least_s}s`"
         ));
     }
     let first_id = plan.schedule.iter().map(|injection| injection.id + 1).max().unwrap_or(0);

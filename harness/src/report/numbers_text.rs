@@ -67,7 +67,8 @@ fn fault_lines(faults: &[FaultRow], limits: &Limits) -> Vec<String> {
         lines = table.lines();
         lines.extend(more_than(felt.len(), limits));
         lines.push(
-            "  first ok, after heal: ms until any client / the slowest client next succeeded"
+            "  first ok, after heal: ms from the fault's start, and from its heal, to the next \
+             success (fastest / slowest client)"
                 .into(),
         );
     }

@@ -229,7 +229,8 @@ async fn record(
         }
     }
     if plan.holds_packets() {
-        held_packet::watch(&network, &events).context("cannot set up packet triggers")?;
+        held_packet::watch(&network, &events)
+            .context("cannot set up the triggers that inject a fault when a node sends a packet")?;
     }
     watch_for(cluster.failure(), switch.clone(), Stop::HarnessError);
     let workload = plan

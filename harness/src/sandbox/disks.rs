@@ -142,7 +142,11 @@ fn wait_until_over(served: Option<Served>) -> Result<()> {
     let deadline = Instant::now() + OLD_MOUNT_BOUND;
     while !served.is_over() {
         if Instant::now() > deadline {
-            bail!("the previous mount still exists after {} ms", OLD_MOUNT_BOUND.as_millis());
+            bail!(
+                "the node's FUSE disk is still mounted from its previous start, after a wait of \
+                 {} ms",
+                OLD_MOUNT_BOUND.as_millis()
+            );
         }
         std::thread::sleep(LOOK_PAUSE);
     }

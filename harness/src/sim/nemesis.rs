@@ -330,15 +330,17 @@ fn signed(ns: u64) -> i64 {
 pub(super) fn refusal(injection: &Injection) -> Option<&'static str> {
     match injection.fault.mechanism() {
         _ if injection.fault.pulse().is_some() => {
-            Some("the simulator does not support pulsed faults")
+            Some("the simulator does not support faults that repeatedly kill or pause a node")
         }
         _ if injection.fault.info().is_by_domain() => {
             Some("simulated nodes have no racks or zones")
         }
         _ if injection.fault.takes_spares() > 0 => Some("a simulated cluster has no spare nodes"),
-        _ if matches!(injection.fault, Fault::Secede(_)) => {
-            Some("the simulator can send membership changes only to the latest leader")
-        }
+        _ if matches!(injection.fault, Fault::Secede(_)) => Some(
+            "the simulator does not support the `secede` fault, which sends a membership \
+                 change to an isolated leader; simulated membership changes always go to the most \
+                 recently elected leader",
+        ),
         _ if injection.when.is_some() => {
             Some("the simulator triggers faults only by time, not by events")
         }

@@ -65,7 +65,7 @@ pub(super) const INFO: SystemInfo = SystemInfo {
         ("--serializable", "invalid: a lagging or partitioned member can serve a stale read"),
     ],
     fault_model: "crashes, pauses, any network fault, power loss with a journaling file system, wall-clock \
-         skew (registers do not use leases), membership changes",
+         skew (the register workload does not use etcd leases), membership changes",
     available: || find().map(|_| ()).map_err(|error| format!("{error:#}")),
 };
 

@@ -42,8 +42,8 @@ pub(super) const INFO: SystemInfo = SystemInfo {
         ("--r 1 --w 1", "invalid"),
         (
             "--r 3 --w 1",
-            "invalid, although R+W>N: a write can get too low a version, because its version \
-             lookup can miss an earlier write that reached only one replica",
+            "invalid, although R+W>N: a new write can be ordered before an earlier one, because \
+             the lookup of the latest version can miss a write that reached only one replica",
         ),
         ("--versions coordinator-local", "invalid"),
         (
@@ -80,7 +80,8 @@ pub(super) const INFO: SystemInfo = SystemInfo {
         ),
     ],
     fault_model: "crashes, pauses, any network fault, power loss, disk errors (the node exits), wall-clock \
-         skew unless versions come from the wall clock; membership is fixed during a run",
+         skew (unless `--versions` selects a scheme that uses the wall clock); membership is \
+         fixed during a run",
     available: || Ok(()),
 };
 

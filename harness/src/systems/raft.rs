@@ -55,8 +55,8 @@ pub(super) const INFO: SystemInfo = SystemInfo {
             "invalid when a response is lost, because the retried increment is applied twice",
         ),
     ],
-    fault_model: "crashes, pauses, any network fault, power loss, disk errors (the node exits), wall-clock \
-         skew except with lease reads",
+    fault_model: "crashes, pauses, any network fault, power loss, disk errors (the node exits), and \
+         wall-clock skew (unless lease reads are used)",
     available: || Ok(()),
 };
 

@@ -52,7 +52,7 @@ impl Balancer {
         let n_back = self.refill()? as u64;
         // Fewer clients than ports: a node whose ports are all free again, and its probe's, shows.
         let mut seen = vec![Bound::new(
-            "ports freed since the last refill",
+            "ports that became free since Squall last occupied all free ports",
             n_back,
             (0, Some(N_PORTS.into())),
         )];
@@ -72,7 +72,11 @@ impl Balancer {
             }
         });
         let n_all = self.now.lock().expect("no holder of this lock panics").n_back as u64;
-        seen.push(Bound::new("ports that were freed and occupied again", n_all, (0, None)));
+        seen.push(Bound::new(
+            "ports that became free during the fault and that Squall occupied again",
+            n_all,
+            (0, None),
+        ));
         Ok(BalancerReport::of(seen, began))
     }
 }

@@ -245,12 +245,20 @@ impl LinkProber {
         }
         let judge = |(pair, seen): (Pair, Seen)| {
             let Turn { before, now } = &turns[&pair];
-            let what = format!("datagrams with nearly the same latency, out of {JITTERED}");
+            let what = format!(
+                "probe datagrams (out of {JITTERED}) whose latency is close to the median despite \
+                 the jitter"
+            );
             let alike = seen.n_near_median(now.jitter_us / 8);
             let alike = Bound::new(&what, alike, (0, Some((JITTERED / 2).into())));
             let median = Bound::new(MEDIAN, seen.median_us().unwrap_or(0), delay(before, now));
-            let stalled =
-                has_stalled.then(|| Bound::new("machine stalls during the probe", 1, (0, Some(0))));
+            let stalled = has_stalled.then(|| {
+                Bound::new(
+                    "stalls of this machine that distorted the jitter measurement",
+                    1,
+                    (0, Some(0)),
+                )
+            });
             (pair, [median, alike].into_iter().chain(stalled).collect())
         };
         let mut found: Found = seen.into_iter().map(judge).gather();
@@ -338,9 +346,9 @@ impl LinkProber {
         let judge = |(pair, seen): (Pair, Seen)| {
             let silence = &silences[&pair];
             let (what, seen_us) = if silence.loses {
-                ("longest period of packet loss in us", seen.longest_loss_us())
+                ("longest period of packet loss in microseconds", seen.longest_loss_us())
             } else {
-                ("longest gap between packets in us", seen.longest_link_silence_us())
+                ("longest gap between packets in microseconds", seen.longest_link_silence_us())
             };
             let bound = Bound::new(what, seen_us, silence.expected);
             (pair, vec![bound])

@@ -15,7 +15,7 @@ pub(super) const FEW: u32 = 41;
 /// Below, a busy machine is as late by itself.
 const JITTER_US_MIN: u64 = 2_000;
 /// What a delay is judged by.
-pub(super) const MEDIAN: &str = "median one-way latency in us";
+pub(super) const MEDIAN: &str = "median one-way latency in microseconds";
 /// Between two datagrams of a flow, at least.
 pub(super) const SPACING: Duration = Duration::from_micros(100);
 /// How long datagrams on their way are waited for, beside their delay.

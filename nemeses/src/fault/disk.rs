@@ -23,8 +23,8 @@ const LIFE: &[Capability] = &[Capability::Kill, Capability::Restart];
 
 pub(super) const FSYNC: FaultInfo = FaultInfo {
     name: "fsync",
-    about: "make a node's fsyncs fail once and lose the unsynced data; healing restarts the node if \
-         it has exited",
+    about: "make a node's first fsync after a write fail and discard the unsynced data, so that a \
+         retried fsync succeeds without that data; healing restarts the node if it has exited",
     needs: LIFE,
     nodes_min: 1,
     mechanism: Mechanism::Disks,

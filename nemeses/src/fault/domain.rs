@@ -192,8 +192,8 @@ impl Family for RegionSlow {
     fn check(&self) -> Result<(), String> {
         if self.quality.delay_us == 0 || Delay::part(&self.quality) != self.quality {
             return Err(
-                "the `quality` of a `region-slow` fault must set `delay_us`; `jitter_us` is \
-                 optional"
+                "the `quality` of a `region-slow` fault must set `delay_us`, and the only other \
+                 field allowed is `jitter_us`"
                     .into(),
             );
         }

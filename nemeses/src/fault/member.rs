@@ -47,8 +47,9 @@ pub(super) const SHRINK: FaultInfo = FaultInfo {
 
 pub(super) const SECEDE: FaultInfo = FaultInfo {
     name: "secede",
-    about: "isolate the leader and ask it to remove all other members, a change that a correct store \
-         cannot commit without a quorum; after healing, leadership is handed back to that node",
+    about: "isolate the leader and ask it to remove all other members (a correct store cannot commit \
+         this change without a quorum); after healing, leadership is transferred back to the node \
+         that was isolated",
     needs: &[Capability::Membership, Capability::Leader],
     nodes_min: 3,
     mechanism: Mechanism::Cuts,

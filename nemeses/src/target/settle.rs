@@ -250,7 +250,9 @@ pub(crate) fn first_fit(
 }
 
 pub(crate) fn no_key() -> Skipped {
-    Skipped("no key is in use yet".into())
+    Skipped(
+        "the fault targets the coordinator or replicas of a key, but no key is in use yet".into(),
+    )
 }
 
 /// Why a node cannot be killed or cut off: it does not run anyway.

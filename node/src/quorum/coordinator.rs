@@ -234,7 +234,8 @@ impl Coordinator {
             }
             Made::Exhausted => {
                 let message = format!(
-                    "cannot assign a higher version: a replica already has the version counter {}",
+                    "cannot assign a higher version: the key's version counter (now {}) or its \
+                     version vector has reached its limit",
                     seen.counter
                 );
                 self.finish(now, number, open, Outcome::failed("version-exhausted", message), out);

@@ -85,8 +85,8 @@ impl Answer {
             Answer::TooLarge {} => Outcome::failed(
                 "too-large",
                 format!(
-                    "a value, or the total size of the values read, would exceed \
-                     {APPENDED_BYTES_MAX} bytes"
+                    "the operation would store a value larger than {APPENDED_BYTES_MAX} bytes, or \
+                     read more than that in total"
                 ),
             ),
             Answer::Expired {} => Outcome::unknown(

@@ -160,7 +160,10 @@ impl<'a> Fields<'a> {
         let (line, bytes) = (self.number()?, self.number()?);
         if line != 0 {
             let bytes = usize::try_from(bytes).map_err(|_| {
-                wrong("the recorded length of the truncated last line is too large")
+                wrong(
+                    "the byte count stored for the original history's truncated last line is too \
+                     large",
+                )
             })?;
             history.cut_line = Some(CutLine { line, bytes });
         }

@@ -53,8 +53,8 @@ pub(super) fn check(calls: &Calls<'_>, messages: &Messages<'_>) -> Checked<()> {
         let edges: Vec<String> = cycle.iter().enumerate().take(EDGES_SHOWN_MAX).map(edge).collect();
         let more = if cycle.len() > EDGES_SHOWN_MAX { "; and so on" } else { "" };
         format!(
-            "each of these {} transactions read a message from another of them, so none can have \
-             committed first: {}{more}",
+            "each of these {} transactions read a message sent by another one of them, so none of \
+             them can have committed first: {}{more}",
             cycle.len(),
             edges.join("; ")
         )

@@ -93,8 +93,8 @@ fn judge(object: &Object<'_>, kind: Kind) -> Ruling {
     }
     if let Some(line) = flow.silent_line {
         return Err(format!(
-            "`drain` on line {line} does not list the elements that it removed, and {} elements \
-             were not returned by any other operation",
+            "`drain` on line {line} does not list the elements that it removed, so it is unknown \
+             whether {} elements that no other operation returned were drained or lost",
             missing.len()
         ));
     }

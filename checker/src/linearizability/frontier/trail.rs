@@ -117,7 +117,10 @@ impl Trail {
             values.extend(register.acts[item as usize].left());
             is_write.push(matches!(register.acts[item as usize], Act::Wrote(_)));
             order.push((number + 1, false, 0, item));
-            debug_assert!(invoked[item as usize] <= event, "nothing happens before it is invoked");
+            debug_assert!(
+                invoked[item as usize] <= event,
+                "an operation cannot take effect before it is invoked"
+            );
         }
         // Behind change i it is from the event of i to that of i + 1.
         let behind = |event: u32| changes.partition_point(|(_, at)| *at < event);

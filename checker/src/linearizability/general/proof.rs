@@ -151,7 +151,10 @@ pub(in crate::linearizability) fn claims_and_windows<M: Model>(
     values.iter_mut().for_each(|values| values.sort());
     let refusal = Refusal {
         prefix: Vec::new(),
-        stuck: *window.operations.last().ok_or("the proof's window contains no operations")?,
+        stuck: *window
+            .operations
+            .last()
+            .ok_or("the proof's counterexample (`window`) contains no operations")?,
         certain_ns: window.certain_ns,
         window: window.operations.clone(),
         values,

@@ -23,7 +23,7 @@ pub struct Rejection(&'static str);
 
 /// A window is too large to try every order of it.
 pub(super) const TOO_LARGE: Rejection =
-    Rejection("the proof's window has too many operations to try every order");
+    Rejection("the proof's counterexample has too many operations to verify by trying every order");
 
 /// Configurations that trying every order of a window may take: seconds.
 pub(super) const WINDOW_MAX: usize = 1_000_000;
@@ -122,15 +122,18 @@ pub fn invalid<M: Model>(
     };
     let mut items = Vec::new();
     let distinct: HashSet<&usize> = refusal.window.iter().collect();
-    require(distinct.len() == refusal.window.len(), "the proof's window lists an operation twice")?;
+    require(
+        distinct.len() == refusal.window.len(),
+        "the proof's counterexample lists an operation twice",
+    )?;
     for &place in &refusal.window {
         let operation = history.operations.get(place).filter(|_| own.contains(&place));
         let operation = operation
-            .ok_or(Rejection("the proof's window lists an operation on another object"))?;
+            .ok_or(Rejection("the proof's counterexample lists an operation on another object"))?;
         let op = meaning(model, &Call::of(history, operation)).ok().flatten();
         let op = op.and_then(|op| model.project(&op, &kept)).ok_or(Rejection(
-            "the proof's window lists an operation that neither changes nor observes the \
-                 object",
+            "the proof's counterexample lists an operation that neither changes nor observes the \
+             object",
         ))?;
         let (invoked_ns, returned_ns) = interval(history, operation);
         let by_then =
@@ -152,7 +155,7 @@ pub fn invalid<M: Model>(
             let refuted = is_kv::<M>() && texts::refutes(history, places, &refusal.window);
             return require(
                 refuted,
-                "the proof's window omits an operation that could affect the result",
+                "the proof's counterexample omits an operation that could make it linearizable",
             );
         }
     }

@@ -19,22 +19,24 @@ impl Check<'_> {
         };
         require(
             returned(anchor)? && returned(unplaceable)?,
-            "the first or last operation of the proof's window never returned",
+            "the first or last operation of the proof's counterexample never returned",
         )?;
         let initial = anchored_value(self.history, anchor).ok_or(Rejection(
-            "the first operation of the proof's window does not determine the register's value",
+            "the first operation of the proof's counterexample neither writes nor observes a \
+             value, so the register's starting value is unknown",
         ))?;
         require(
             operations.is_sorted_by(|one, other| one < other),
-            "the proof's window lists an operation twice or out of order",
+            "the proof's counterexample lists an operation twice or out of order",
         )?;
         let mut items = Vec::new();
         for &place in operations {
             self.operation(place)?;
             let item = windowed(self.history, place, anchor, unplaceable);
-            items.push(
-                item.ok_or(Rejection("the proof lists an operation that is outside its window"))?,
-            );
+            items.push(item.ok_or(Rejection(
+                "the proof lists an operation that is outside the time span of its \
+                     counterexample",
+            ))?);
         }
         let kept: FxHashSet<ValueId> =
             items.iter().flat_map(|item| values_of(item.meaning)).chain([initial]).collect();

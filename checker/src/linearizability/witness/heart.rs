@@ -90,7 +90,7 @@ impl Words<'_> {
                 (read, format!("{} was added before {}", short(lacks), short(saw)), None)
             }
             Claim::Forked { other, ref only_one, .. } => {
-                (other, format!("misses {}, seen by another read", short(only_one)), None)
+                (other, format!("lacks {}, which another read saw", short(only_one)), None)
             }
             Claim::ListedTwice { read, ref value } => {
                 (read, format!("{} appears twice", short(value)), None)

@@ -29,8 +29,8 @@ impl Witness {
             is_respelled |= restore_values(history, annotations, shown).is_some();
         }
         if is_respelled {
-            let note = "values are compared ignoring wrappers and differences in notation, as with \
-                 `--values alike`";
+            let note = "values are shown as written in the history, but different notations of the same \
+                 value are treated as equal, as with `--values alike`";
             self.because.push(note.to_owned());
         }
         if annotations.is_edn {

@@ -123,8 +123,8 @@ impl Words<'_> {
             Certificate::FailedAlthoughEqual { cas, returned_first, began_last, .. } => {
                 let since = self.of(returned_first);
                 return format!(
-                    "{} failed, although the register held the expected value throughout, as \
-                     shown by {since} before it and {} after it",
+                    "{} failed, although the register held the expected value throughout: {since} \
+                     shows that value before the compare-and-set, and {} shows it afterwards",
                     self.of(cas),
                     self.of(began_last)
                 );
@@ -161,7 +161,10 @@ impl Words<'_> {
                 }
                 (true, false) => format!("{value} is the older value: {}", self.order(earlier)),
                 (false, true) => {
-                    format!("cas {value} depends on the initial value, which precedes every write")
+                    format!(
+                        "the compare-and-set {value} depends on the register's initial value, so \
+                         it must come before every write"
+                    )
                 }
                 (false, false) => {
                     format!("the opposite order is required because {}", self.order(earlier))

@@ -33,7 +33,7 @@ pub(super) fn first_apply(scene: Scene<'_>, apply: &Apply, slots: &Slots, breach
             scene.name()
         );
         let facts = vec![
-            seen.sight.says(format!("appends {place}, before any other node")),
+            seen.sight.says(format!("is the first node to append {place}")),
             scene.sight.says(format!("applies {place}")),
         ];
         (message, facts)

@@ -312,7 +312,7 @@ impl RaftRules {
         let note = (given_up > 0).then(|| {
             format!(
                 "a node lagged so far behind that its events up to index {given_up} were not \
-                 compared with those of the other nodes"
+                 compared with the other nodes' events, which the checker had already discarded"
             )
         });
         note.into_iter().collect()

@@ -63,7 +63,7 @@ pub(super) fn commit(scene: Scene<'_>, to: Index, breaches: &mut Breaches) {
                 format!("the commit index of {} decreased from {before} to {to}", scene.name());
             (
                 message,
-                vec![scene.sight.says(format!("committed up to index {to}, after index {before}"))],
+                vec![scene.sight.says(format!("commit index goes back to {to} from {before}"))],
             )
         });
     }

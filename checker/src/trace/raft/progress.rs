@@ -155,7 +155,10 @@ impl Progress {
             (due_ns - quiet.from_ns) / 1_000_000
         );
         let last = self.reigns.back().map(|(node, reign)| {
-            format!("the last leader was {}, starting at {} ns", nodes[*node].name, reign.from_ns)
+            format!(
+                "the last leader was {}, which became leader at time {} ns",
+                nodes[*node].name, reign.from_ns
+            )
         });
         Some((message, last.into_iter().collect()))
     }

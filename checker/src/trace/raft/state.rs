@@ -113,7 +113,7 @@ fn difference(one: &Apply, other: &Apply) -> Option<&'static str> {
     if (one.term_at, one.digest) != (other.term_at, other.digest) {
         Some("they applied different entries")
     } else if one.effect != other.effect {
-        Some("the entry took effect on only one of them")
+        Some("one node executed the entry's command and the other skipped it")
     } else if one.state_hash != other.state_hash {
         Some("they reached different states")
     } else {
@@ -126,7 +126,7 @@ pub(super) fn start(scene: Scene<'_>, start: &Start, slots: &Slots, breaches: &m
     if start.applied > 0 {
         state_at(
             scene,
-            "starts from the state at",
+            "starts with entries applied up to",
             start.applied,
             start.state_hash,
             slots,

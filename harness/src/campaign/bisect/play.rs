@@ -108,8 +108,8 @@ impl Player<'_> {
             if self.trials.runs >= RUNS_FIRST && hits < HITS_FIRST {
                 let runs = self.trials.runs;
                 let what = format!(
-                    "the violation reproduced in only {hits} of {runs} runs of the bad \
-                         revision, which is too rare to bisect"
+                    "the violation reproduced in only {hits} of {runs} runs of the bad revision, \
+                     so it is too rare to bisect"
                 );
                 return Ok(Bisected::NotBad(what));
             }

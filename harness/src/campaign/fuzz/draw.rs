@@ -180,7 +180,9 @@ impl Source<'_> {
                         .to_owned()
                 }
                 false => {
-                    "the options conflict with the options that the fuzzer generates".to_owned()
+                    "the options that you specified conflict with the options that the fuzzer \
+                     generates for each run"
+                        .to_owned()
                 }
             },
             |error| format!("{error:#}"),

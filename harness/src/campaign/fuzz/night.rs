@@ -126,8 +126,9 @@ pub fn play_tuned(options: &Options, tuning: &Tuning) -> Result<Played> {
         let known = corpus.known.read()?;
         for lost in corpus.without_plan(&known) {
             stdout::note(&format!(
-                "the corpus has no plan that reproduces the known failure `{}`; once the bug is \
-                 fixed, comment out its line in {} with a leading #",
+                "the corpus has no plan that reproduces the known failure `{}`, so Squall cannot \
+                 confirm a fix; once the bug is fixed, comment out the failure's line in {} with \
+                 a leading #",
                 lost.name,
                 corpus.known.path().display()
             ));

@@ -77,7 +77,7 @@ pub(crate) fn smaller(group: &Group) -> Vec<String> {
 pub(crate) fn of_shard(night: &Judged, out: &Path) -> String {
     let (runs, groups) = (searched(night), night.groups.len() as u64);
     format!(
-        "{}, {} of failures; to get a verdict, merge all shards: `squall merge {}`\n",
+        "{}, {} of similar failures; to get a verdict, merge all shards: `squall merge {}`\n",
         plural(runs, "run"),
         plural(groups, "group"),
         out.display()
@@ -276,7 +276,7 @@ pub(crate) fn bound(runs: &SystemRuns) -> String {
     let hidden = match runs.undecided {
         0 => String::new(),
         undecided => format!(
-            ", or below {} if violations are assumed in the {}",
+            ", or below {} if the result is assumed to be a violation in the {}",
             percent(runs.rate_at_most_with_undecided),
             plural(undecided.into(), "inconclusive run")
         ),
@@ -316,8 +316,8 @@ fn facts(night: &Judged) -> Vec<(String, Vec<String>)> {
         let unseen = runs.unseen.filter(|_| runs.valid + runs.invalid > 0);
         more.extend(unseen.map(|unseen| {
             format!(
-                "coverage estimate: {} of the cluster states in one more run would be states that \
-                 no earlier run reached",
+                "coverage estimate: if one more run were made, {} of the cluster states that it \
+                 reached would be new",
                 percent(unseen)
             )
         }));
@@ -332,7 +332,8 @@ fn facts(night: &Judged) -> Vec<(String, Vec<String>)> {
             format!("previously reproduced in {hits} of {runs} runs")
         };
         let rate = format!(
-            "{before}; {} since the last occurrence, {} more needed to consider it fixed",
+            "{before}; {} since the failure last occurred, and {} more needed before it is \
+             considered fixed",
             plural((*clean).into(), "clean run"),
             it.to_go
         );

@@ -238,9 +238,9 @@ fn within(name: &str, limit_ms: f64, figures: Vec<f64>) -> Answer {
     if outcome == Outcome::Unknown {
         let passes = format!("a limit of {:.0} ms would pass", most.ceil());
         said += &format!(
-            "; {kept} of {all} runs met the limit and {} exceeded it, so more runs cannot decide \
-             the check. Either raise the limit ({passes}) or set `against` to compare with the \
-             old version",
+            "; {kept} of {all} runs met the limit and {} exceeded it. Passing requires every run \
+             to meet the limit, so adding runs will not help. Either raise the limit ({passes}) \
+             or set `against` to compare with the old version",
             all - kept
         );
     }

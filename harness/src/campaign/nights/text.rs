@@ -57,7 +57,8 @@ pub(super) fn facts(failure: &Failure) -> Vec<String> {
     let nights = format!("occurred in {seen} of {}", plural(nights.into(), "campaign"));
     facts.push(match hits {
         0 => format!(
-            "{nights}, but only in the simulator or in runs that were not randomly generated"
+            "{nights}; no rate is given, because the failure occurred only in the simulator or in \
+             runs that were not randomly generated"
         ),
         hits => format!(
             "{nights} and in {} of {} (95 % confidence interval: {} to {} %)",

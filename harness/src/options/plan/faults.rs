@@ -86,8 +86,9 @@ impl PlanArgs {
             .collect();
         if !absent.is_empty() {
             stdout::note(&format!(
-                "a fault phase of {} ms is too short for all faults, so these were omitted: {}; \
-                 use a longer --time, or another seed to get a different selection",
+                "a fault phase of {} ms is too short to include every kind of fault, so these \
+                 kinds were omitted: {}; use a longer --time, or another seed to get a different \
+                 selection",
                 plan.timing.storm_ms,
                 absent.join(", ")
             ));
@@ -143,12 +144,14 @@ impl PlanArgs {
             && self.time.is_none()
             && total_ms > Timing::default().total_ms();
         let why = if is_stretched {
-            ", extended to fit the restart and failover times (`returns`, `takes_over`)"
+            " (longer than the default, to fit the restart time `returns` and the failover time \
+             `takes_over` in the cluster file)"
         } else {
             ""
         };
         stdout::note(&format!(
-            "expected duration: {} s of load{why}; at most {} s if the store is slow",
+            "expected duration: {} s of load{why}; the run can take up to {} s if the store is \
+             slow",
             seconds(total_ms),
             seconds(longest_ms)
         ));

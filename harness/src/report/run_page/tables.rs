@@ -135,7 +135,7 @@ pub(super) fn everything(report: &Report, of: &Material<'_>, summary: &Summary<'
         @if let Some(line) = report.objects.line() { p.note { (line) } }
         @if let Some(folder) = of.folder {
             (file("Test plan", &folder.plan()))
-            (file("Settings resolved for this machine", &folder.resolved()))
+            (file("How the plan was executed on this machine", &folder.resolved()))
             @for node in header.iter().flat_map(|header| &header.nodes).take(100) {
                 (file(&format!("Start command of {node}"), &folder.node(node).command()))
             }

@@ -112,7 +112,8 @@ fn reasons(report: &Report) -> Markup {
             li { (sentence(&finding.message)) }
             @for line in finding.evidence.iter().take(20) { li { (line) } }
             @if finding.verdict == Verdict::Valid {
-                li { "Each result was verified by replaying its proof." }
+                li { "The checker produced a proof for each result, and verified that proof \
+                     against the history." }
             }
         }
     }

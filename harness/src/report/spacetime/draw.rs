@@ -151,7 +151,9 @@ fn message_title(arranged: &Arranged<'_>, arrow: &Arrow<'_>) -> String {
         (Fate::Received, true) => ", received before it was sent: one of the traces is corrupt",
         (Fate::Received, false) => "",
         (Fate::Lost, _) => ", not received within the diagram: lost or still in transit",
-        (Fate::Unseen, _) => ", delivery is outside the diagram",
+        (Fate::Unseen, _) => {
+            ", delivery unknown: sent before the receiver's first event in the diagram"
+        }
         (Fate::Earlier, _) => ", sent before the diagram starts",
     };
     format!(

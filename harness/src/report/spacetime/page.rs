@@ -48,10 +48,13 @@ fn signs(arranged: &Arranged<'_>) -> Markup {
             has(Fate::Lost),
             "dashed, ending in ✕: not received within the diagram (lost or still in transit)",
         ),
-        (has(Fate::Unseen), "—○ delivery is outside the diagram"),
+        (
+            has(Fate::Unseen),
+            "—○ delivery unknown: sent before the receiver's first event in the diagram",
+        ),
         (has(Fate::Earlier), "○→ sent before the diagram starts"),
         (arranged.zone().is_some(), "shaded: from the first to the last event of the violation"),
-        (true, "7 t3: the log entry at index 7, from term 3"),
+        (true, "a label such as “7 t3” means the log entry at index 7, from term 3"),
     ])
 }
 

@@ -35,8 +35,8 @@ pub(super) fn of(history: &History, report: &Report, timeline: &Timeline) -> Vec
     let healed = timeline.injected().filter(|fault| fault.healed == Some(true)).count() as u64;
     let ready = timeline.readiness.iter().filter(|ready| ready.ok).count() as u64;
     let holds = [
-        ("crash", format!("{} caused by an injected fault", plural(expected, "exit"))),
-        ("readiness", format!("{} for a node to become ready succeeded", plural(ready, "wait"))),
+        ("crash", format!("no node crashed; injected faults caused {}", plural(expected, "exit"))),
+        ("readiness", format!("nodes became ready in time ({})", plural(ready, "wait"))),
         ("heal", format!("{} verified as healed", plural(healed, "fault"))),
     ];
     for (name, message) in holds {

@@ -40,7 +40,7 @@ pub(super) fn of(plan: &Plan, history: &History, clash: &Clash<'_>) -> Option<Se
             (is_read && !quorum.write_back).then(|| Setting {
                 allows: "without write-back, one read can see a value that the next read misses"
                     .into(),
-                forbids: "the default, without --no-write-back".into(),
+                forbids: "write-back (remove --no-write-back)".into(),
             })
         }
         SystemPlan::Raft(raft) if raft.bug.is_none() && raft.reads == Reads::Local => says(

@@ -56,7 +56,11 @@ fn signs(scene: &Scene<'_>) -> Markup {
     legend(&[
         (!scene.order.is_empty(), "● linearization point"),
         (has(Part::Impossible), "✕ this operation cannot be linearized"),
-        (zone, "shaded: the time interval that makes a linearization impossible"),
+        (
+            zone,
+            "shaded: the gap between one operation's response and another's invocation, which \
+             forces the order that causes the violation",
+        ),
         (has(Part::Proof), "blue: part of the counterexample"),
         (has(Part::Context), "grey: other operations on the same object"),
         (open, "dashed ▸ outcome unknown: may take effect at any later time"),

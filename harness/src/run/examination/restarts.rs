@@ -54,8 +54,8 @@ impl Bench<'_> {
         }
         match stale {
             Some(stale) => Result::Note(format!(
-                "a write of 9 was acknowledged, but after the restart {stale}; check that the \
-                 store keeps its data in the working directory of the `run` command"
+                "a write of the value 9 was acknowledged, but after the restart {stale}; check \
+                 that the store keeps its data in the working directory of the `run` command"
             )),
             None => Result::NotExamined(format!(
                 "after the restart, no node served a read {}: {error}",

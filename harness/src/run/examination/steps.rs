@@ -62,12 +62,17 @@ pub(crate) async fn examine(cluster: &Arc<Cluster>, plan: &Plan) -> Vec<Found> {
         Bench { cluster, member, through, relay, times: Times::default(), wait, has_leaders };
     let mut found = vec![
         found("reads return the values that were written", bench.values().await),
-        found("writes to a healthy store cause no unclassified errors", bench.told().await),
+        found(
+            "writes to a healthy store return no errors that leave the outcome unknown",
+            bench.told().await,
+        ),
     ];
     let reaches = bench.reaches().await;
     let can_watch = reaches == Result::Fine;
     found.push(super::Found {
-        tried: "the client sends its first attempt to the node that Squall specifies".into(),
+        tried: "the client sends a request first to the node that Squall specifies, rather than \
+             choosing a node itself"
+            .into(),
         result: reaches,
     });
     if can_watch {

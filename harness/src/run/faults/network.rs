@@ -309,7 +309,9 @@ impl Network {
     /// Writes every packet from now on to files in `folder`, on the time axis of the history.
     pub(crate) fn capture(&self, folder: &RunFolder, clock: &RunClock) -> Result<()> {
         let Wires::Switch(switch) = &self.links else {
-            anyhow::bail!("the `kernel` network cannot capture packets");
+            anyhow::bail!(
+                "packets cannot be captured with `--network kernel`; use `--network switch`"
+            );
         };
         let folder = folder.packets();
         std::fs::create_dir_all(&folder)
@@ -334,7 +336,10 @@ impl Network {
         asker: impl Fn(&Passing<'_>) -> bool + Send + Sync + 'static,
     ) -> Result<()> {
         let Wires::Switch(switch) = &self.links else {
-            anyhow::bail!("the `kernel` network cannot hold packets back");
+            anyhow::bail!(
+                "packets cannot be held back for a fault trigger with `--network kernel`; use \
+                 `--network switch`"
+            );
         };
         Ok(switch.ask_before_packet(PACKET_BOUND, asker)?)
     }

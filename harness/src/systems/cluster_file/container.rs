@@ -64,7 +64,10 @@ impl ClusterFile {
                 ));
             }
             if for_data(folder).is_none() {
-                return Err(format!("`data`: `{shown}` cannot be used as a data directory"));
+                return Err(format!(
+                    "`data`: `{shown}` cannot be used as a data directory, because it is `/` or \
+                     is within `/proc`, `/sys`, `/dev` or `/run`, which the sandbox provides"
+                ));
             }
         }
         Ok(())

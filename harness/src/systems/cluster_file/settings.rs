@@ -364,8 +364,9 @@ impl Settings {
         let is_elsewhere = self.cluster.is_elsewhere();
         if is_scratch(&self.files) && !is_elsewhere {
             return Err(anyhow!(
-                "the cluster file is directly in {}, which the nodes use as private scratch \
-                 space; move the file into a directory of its own",
+                "the cluster file is directly in {}, where the nodes cannot see it, because each \
+                 node has a private version of that directory; move the file into a directory of \
+                 its own",
                 self.files.display()
             ));
         }

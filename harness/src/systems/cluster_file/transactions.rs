@@ -97,8 +97,8 @@ pub(super) fn concluded(transaction: &Transaction, answer: Answer) -> Ended {
             None => Outcome::Unknown(ErrorNote::new(
                 "client",
                 format!(
-                    "an `ok` response to a transaction must list the same steps as the request, \
-                     but the client program sent: {value}"
+                    "an `ok` response to a transaction must list the same micro-operations as the \
+                     request, but the client program sent: {value}"
                 ),
             )),
         },

@@ -32,8 +32,8 @@ pub(crate) fn run(program: &[String], port: u16, set: SetKind) -> Result<i32> {
     let named = |name: &str| {
         std::env::var(name).with_context(|| {
             format!(
-                "the environment variable {name} is not set; use this command only in a cluster \
-                 file"
+                "the environment variable {name} is not set; Squall sets it when it starts a \
+                 node, so use this command only in the `run` command of a cluster file"
             )
         })
     };

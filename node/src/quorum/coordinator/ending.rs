@@ -63,7 +63,10 @@ impl Coordinator {
                 let majority = self.config.majority();
                 Outcome::failed(
                     "no-quorum",
-                    format!("fewer than {majority} replicas reported their version within {ms} ms"),
+                    format!(
+                        "the write was not attempted: fewer than {majority} replicas reported \
+                         their current version of the key within {ms} ms"
+                    ),
                 )
             }
             Work::Get(get) if !get.is_decided() => Outcome::failed(

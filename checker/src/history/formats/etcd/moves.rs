@@ -313,8 +313,8 @@ impl Counts {
             ),
             (
                 self.keys_only,
-                "reads returned keys but no values, so these reads were checked only for which \
-                 keys they reported as absent",
+                "reads returned keys without values, so only the absence of keys was checked in \
+                 these reads",
             ),
             (self.refused, "transactions failed their condition; these failures were not checked"),
             (

@@ -52,9 +52,10 @@ pub(super) fn understand(history: &mut History) {
                 )
             }
             // Some scripts answer 1 and 0, and locks with fencing return a number too.
-            "acquire" | "release" if observed.integer() == Some(0) => {
-                Answer::Open("the result could be a rejection or a fencing token")
-            }
+            "acquire" | "release" if observed.integer() == Some(0) => Answer::Open(
+                "the result 0 could mean that the operation was rejected, or it could be a \
+                     fencing token",
+            ),
             _ => Answer::Done,
         };
         match answer {

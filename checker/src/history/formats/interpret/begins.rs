@@ -16,9 +16,9 @@ use crate::history::operation::NEVER_NS;
 use crate::sorting::LightSort as _;
 
 /// What differs where no option can decide.
-const ANY_ORDER: &str = "operations taking effect in any order";
-const LINES: &str = "operations taking effect in line order";
-const AT_ONCE: &str = "overlapping operations within each client";
+const ANY_ORDER: &str = "operations allowed to take effect in any order";
+const LINES: &str = "operations required to take effect in line order";
+const AT_ONCE: &str = "each client's operations allowed to overlap";
 
 /// Adds the stricter reading, or takes the one that the user names.
 pub(in crate::history::formats) fn add_turns(

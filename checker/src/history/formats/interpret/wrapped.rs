@@ -390,20 +390,23 @@ fn sentence(operation: &Operation, side: Side, value: &str, without: &str) -> St
     match side {
         Side::Read if value == without => {
             let line = operation.complete_line().unwrap_or_default();
-            format!("reads return extra data around the written value: line {line} has {value}")
+            format!(
+                "reads return the written value wrapped in a larger structure: line {line} has \
+                 {value}"
+            )
         }
         Side::Read => {
             let line = operation.complete_line().unwrap_or_default();
             format!(
-                "reads return extra data around the written value: line {line} has {value}, which \
-                 may mean {without}"
+                "reads return the written value wrapped in a larger structure: line {line} has \
+                 {value}, which may stand for the value {without}"
             )
         }
         Side::Written => {
             let line = operation.invoke_line();
             format!(
                 "reads return only part of the written value: line {line} writes {value}, which \
-                 may mean {without}"
+                 may stand for the value {without}"
             )
         }
     }

@@ -332,8 +332,8 @@ fn unknown_tag(operation: &Operation, field: Field<'_>, is_number: bool) -> Unch
         false => "record the version or ETag that each read and write returns".to_owned(),
     };
     let reason = format!(
-        "the condition `{name}` on line {} requires {}, which no operation on that key returned; \
-         {remedy}",
+        "the condition `{name}` on line {} expects the version {}, but no operation on that key \
+         returned this version; {remedy}",
         operation.invoke_line(),
         visible(field.json, SHOWN_CHARS_MAX),
     );

@@ -237,7 +237,7 @@ impl Layout {
                 let mut answers = vec![answer(&first), answer(&name)];
                 if role == Role::Key {
                     answers.push((
-                        "a key made of both fields".to_owned(),
+                        "a composite key of both fields".to_owned(),
                         vec![item(&first), item(&name)],
                     ));
                 }

@@ -91,8 +91,8 @@ impl<S: Read> Read for ReturnsOnly<S> {
 
 fn expands_too_much(factor: u64) -> io::Error {
     io::Error::other(format!(
-        "the gzip file expands to more than {factor} times its size, which suggests endless blank \
-         lines or comments; if it really is a history, type `gzip -dc FILE | squall check -`"
+        "the gzip file expands to more than {factor} times its size, which exceeds the \
+         decompression limit; if it really is a history, type `gzip -dc FILE | squall check -`"
     ))
 }
 

@@ -89,7 +89,7 @@ pub(crate) fn text(report: &Report<'_>) -> String {
         let wrong: Vec<Cell> = cells.iter().filter(|cell| is_wrong(0, cell)).cloned().collect();
         add(&mut text, &wrong, &WRONG, &|_, _| false);
         text.push_str(
-            "  per 10k: values that no order of writes explains, per 10 000 operations\n",
+            "  per 10k: values whose reads fit no order of the writes, per 10 000 operations\n",
         );
         text.push_str(
             "  k: reads return one of the last k values; Δ: staleness in ms\n  lost: lost writes; \

@@ -128,8 +128,9 @@ fn measured(report: &Report<'_>) -> Markup {
             "✓ marks the recommended setting. failed: runs that were not linearizable. theory: \
              whether linearizability is expected to hold. stale: the share of reads that \
              definitely missed a newer write. "
-            "read, write, p99: p50 and p99 latency in ms, as the median over all runs. served: \
-             the share of scheduled operations that succeeded."
+            "read, write: p50 latency in ms. p99: p99 latency in ms of the reads or writes in the \
+             column to its left. Each latency is the median over all runs. served: the share of \
+             scheduled operations that succeeded."
         }
         (outages(report))
         @for cell in &report.played.cells {
@@ -173,10 +174,11 @@ fn elsewhere() -> Markup {
             summary { "Do these results apply to other stores?" }
             (table(["store", "N", "Quorum sizes R and W", "linearizable if R + W > N?"], rows))
             p.note {
-                "These results are for Squall's built-in quorum store, which queries a majority \
-                 of replicas to choose the version of each write. "
-                "A store that orders writes by timestamp can lose a write under any clock skew; \
-                 compare with `--versions wall-clock`."
+                "These results are for Squall's built-in quorum store, which orders writes by \
+                 version number and queries a majority of replicas before each write to choose \
+                 that number. "
+                "A store that orders writes by timestamp can lose a write even if the clock skew \
+                 is very small; to test such a store, use `--versions wall-clock`."
             }
         }
     }

@@ -57,7 +57,10 @@ impl Injector for Balancer {
             while resolved.state.balancer.no_ports && Instant::now() < until {
                 let network = Arc::clone(&self.network);
                 let refilled = blocking(move || network.refill_balancer()).await;
-                refilled.context("cannot exhaust the load balancer's ports again")?;
+                refilled.context(
+                    "cannot keep the load balancer's ports exhausted: failed to occupy the ports \
+                     that closed connections have freed",
+                )?;
                 sleep_until(until.min(Instant::now() + REFILL)).await;
             }
             sleep_until(until).await;

@@ -132,7 +132,8 @@ impl Clocks {
         if watch.last == Some(Look::Unlike) {
             return Ok(watch.seen(Some(
                 "the clock fault did not change the time that the node reports, because the node \
-                 reads the clock without the vDSO"
+                 reads the clock without the vDSO (the kernel's fast path for clock reads), which \
+                 is where Squall changes the time"
                     .into(),
             )));
         }
@@ -180,8 +181,9 @@ impl Clocks {
             }
             watch.rest().await;
         }
-        (!watch.ok)
-            .then(|| "the times that the node reports are too imprecise to verify the fault".into())
+        (!watch.ok).then(|| {
+            "the node reports its time too imprecisely to show whether its clock was changed".into()
+        })
     }
 
     fn pages(&self) -> Result<&Pages> {

@@ -164,10 +164,11 @@ impl Disks {
         let is_damaged = |node: &String| self.cluster.disk(node).is_some_and(Disk::is_damaged);
         let changes = |node: &String| change.disks.contains_key(node);
         if !resolved.state.disks.keys().any(changes) {
-            "other active faults have the same effect"
+            "healing this fault did not change the disk's behavior, because other active faults \
+             have the same effect"
         } else if resolved.state.disks.keys().any(is_damaged) {
-            "the fault no longer corrupts data, but earlier corruption remains and the node is \
-             not running"
+            "the heal cannot be verified: the fault no longer corrupts data, but earlier \
+             corruption remains and the node is not running"
         } else {
             "the target node is down"
         }

@@ -269,8 +269,12 @@ impl Watch {
 pub(crate) fn open(node: &str, folder: &Path, watch: &Arc<Watch>) -> Result<()> {
     let opened = File::open(folder).with_context(|| format!("cannot open {}", folder.display()))?;
     let path = format!("/proc/self/fd/{}/{GATE}", opened.as_raw_fd());
-    let listener = UnixListener::bind(&path)
-        .with_context(|| format!("cannot create the trace gate socket of {node}"))?;
+    let listener = UnixListener::bind(&path).with_context(|| {
+        format!(
+            "cannot create the socket through which {node} reports the trace events that trigger \
+             faults"
+        )
+    })?;
     let (node, watch) = (node.to_owned(), Arc::clone(watch));
     tasks::spawn(async move {
         // One life of the node after another.
