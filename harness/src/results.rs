@@ -147,7 +147,7 @@ impl RunFolder {
     /// ended.
     pub fn release_space(&self) {
         if let Err(error) = sparse::make_holes(&self.nodes()) {
-            tracing::debug!(%error, "cannot release the disk space that the nodes' files preallocated");
+            tracing::debug!(%error, "cannot free the unused disk space that the nodes preallocated for their files");
         }
     }
 

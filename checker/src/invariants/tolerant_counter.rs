@@ -55,8 +55,8 @@ fn judge_read(
         Some(true) => Ok(None),
         Some(false) => Ok(Some(wrong(object, (read, which), sum, &certain, &open))),
         None => Err(format!(
-            "the read on line {} cannot be checked: too many additions were in progress or had an \
-             unknown outcome to try every possible sum",
+            "the read on line {} cannot be checked: so many additions were in progress or had an \
+             unknown outcome that the checker cannot try all of their possible sums",
             read.seen_line()
         )),
     }

@@ -82,10 +82,10 @@ pub(super) fn stopped_online(timeline: &Timeline) -> Option<String> {
     let after_ms = seen.time_ns.saturating_sub(seen.completed_ns).div_ceil(1_000_000);
     let after = match &seen.rule {
         Some(rule) => format!(
-            "(rule: {}) {after_ms} ms after the violation's last event",
+            "(rule: {}) {after_ms} ms after the event that proved the violation",
             visible(rule, KEY_CHARS_MAX)
         ),
-        None => format!("{after_ms} ms after the violation's last operation returned"),
+        None => format!("{after_ms} ms after the response that proved the violation"),
     };
     stopped.then(|| {
         format!(

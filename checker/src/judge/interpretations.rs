@@ -204,8 +204,8 @@ fn judge_one(
         Some((Elements::Returned, returned)) => {
             let mut judgement = judged(&returned);
             judgement.notes.push(
-                "the return value of each add or enqueue was treated as its element, because \
-                 later reads or dequeues returned those values"
+                "the value returned by each add or enqueue was treated as the added element, \
+                 because later reads or dequeues returned those values"
                     .to_owned(),
             );
             judgement
@@ -423,8 +423,8 @@ fn judge_with_initial(
             Judgement { notes: with.notes.into_iter().chain([note]).collect(), ..with }
         }
         _ if flag.is_empty() => {
-            let what = "some values were read before any write of them was invoked (record the earlier \
-                 writes too)";
+            let what = "some reads returned a value before any write of that value was invoked (if the \
+                 values were written before the history began, record those writes too)";
             let as_read = (
                 "the values of those reads treated as the registers' initial values".to_owned(),
                 &with,

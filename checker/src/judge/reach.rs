@@ -102,7 +102,7 @@ pub(super) fn past_the_clock_faults(timeline: &Timeline) -> Vec<String> {
             (n, _) => Some(format!(
                 "clock faults do not affect {node}{program}: the program reads the clock through \
                  direct system calls, which Squall does not intercept ({n} of the {} system calls \
-                 observed)",
+                 observed were such clock reads)",
                 watch.n_calls
             )),
         }

@@ -49,7 +49,7 @@ fn finding(readiness: &Readiness, timeline: &Timeline) -> Option<RuleFinding> {
             Heal::StillInForce(_) if readiness.after == WaitedAfter::Restart => return None,
             Heal::StillInForce(name) => unknown(readiness, &format!("{name} was still active")),
             Heal::Unproved(name) => {
-                unknown(readiness, &format!("the heal of {name} was not verified"))
+                unknown(readiness, &format!("Squall could not confirm that {name} was healed"))
             }
             Heal::Proved if timeline.worst_stall_ms >= STALL_MS => unknown(
                 readiness,

@@ -33,7 +33,7 @@ pub(super) fn check<'a>(scene: &'a Scene<'a>, breaches: &mut Breaches<'a>) {
             breaches.add(sight, move || {
                 let message = format!(
                     "the version vector of a write to key `{key}` includes an earlier write, but \
-                     omits writes that the earlier write had seen"
+                     omits writes that are in that earlier write's own version vector"
                 );
                 (message, vec![scene.tell(seen), scene.tell(sight)])
             });

@@ -148,9 +148,9 @@ fn check_write_back<'a>(
     if n_durable < settings.w {
         breaches.add(answer, move || {
             let message = format!(
-                "a get of key `{}` returned version {newest} too early: {n_holders} of its {} \
-                 replies had that version, and the write-back had made it durable on fewer than \
-                 W={} replicas (only {n_durable})",
+                "a get of key `{}` returned version {newest} before the write-back was complete: \
+                 {n_holders} of the {} replicas that replied had that version, and the write-back \
+                 needed W={} durable copies but had only {n_durable}",
                 done.key,
                 n_nodes(get.replies.iter()),
                 settings.w

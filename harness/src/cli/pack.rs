@@ -47,6 +47,9 @@ pub(super) fn pack(args: &PackArgs) -> Result<u8> {
     let to = args.to.clone().unwrap_or_else(|| format!("{name}.tar.gz").into());
     let bytes = exact::with_machine(folder, &args.out, || pack::pack(folder, &to))?;
     stdout::print(&format!("{}: {} kB\n", to.display(), bytes.div_ceil(1_000)));
-    stdout::note(&format!("on the other machine, run `squall replay {}`", to.display()));
+    stdout::note(&format!(
+        "to replay the run on another machine, copy the archive there and run `squall replay {}`",
+        to.display()
+    ));
     Ok(exit::VALID)
 }

@@ -347,7 +347,8 @@ fn replay_one(
         Ok(Proved::Valid) => (
             Verdict::Valid,
             format!(
-                "{objects} checked against the model {name}: the order of all operations is valid"
+                "{objects} checked against the model {name}: the proof gives a valid order for \
+                 all operations"
             ),
         ),
         Ok(Proved::Invalid(invalid)) => (

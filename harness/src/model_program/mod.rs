@@ -117,7 +117,8 @@ impl<'a> ModelProgram<'a> {
             let object: BTreeMap<String, &RawValue> = serde_json::from_slice(line)
                 .map_err(|error| format!("that is not a JSON object ({error})"))?;
             let only = object.first_key_value().filter(|_| object.len() == 1);
-            let (name, value) = only.ok_or("a response must have exactly one field")?;
+            let (name, value) =
+                only.ok_or("a response must be a JSON object with exactly one field")?;
             answers.push(parse(name, value)?);
             Ok(())
         });
@@ -152,7 +153,11 @@ impl ExternalModel for ModelProgram<'_> {
             )?;
             // Neither guess is safe: that such an operation touches all keys, or none.
             if *is_partitioned.get_or_insert(!keys.is_empty()) == keys.is_empty() {
-                return Err("the partition must be null for all operations or for none".to_owned());
+                return Err(
+                    "`partition` must return a key for every operation, or null for every \
+                     operation; the two cannot be mixed"
+                        .to_owned(),
+                );
             }
             Ok(keys)
         };

@@ -558,8 +558,8 @@ impl PlanArgs {
                     "the plan already specifies the system to test; remove `{system}` from the \
                      command line"
                 ),
-                "only a cluster file can be combined with `--plan`; the plan then runs with the \
-                 file's current contents",
+                "with `--plan`, the only system that you can name is a cluster file, which \
+                 replaces the copy of the cluster file stored in the plan",
             )),
             None => Ok(plan),
         }

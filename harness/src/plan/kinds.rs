@@ -28,7 +28,12 @@ pub fn left_out(info: &FaultInfo, system: &SystemPlan, site: Site<'_>) -> Option
 pub fn impossible(info: &FaultInfo, system: &SystemPlan, site: Site<'_>) -> Option<String> {
     if info.mechanism == Mechanism::Commands {
         let is_own = system.settings().own_kinds().iter().any(|own| own.name == info.name);
-        return (!is_own).then(|| format!("{} does not define this fault", system.name()));
+        return (!is_own).then(|| {
+            format!(
+                "this is a custom fault, and {} has no `[fault.NAME]` table that defines it",
+                system.name()
+            )
+        });
     }
     if system.settings().is_elsewhere() {
         return Some(

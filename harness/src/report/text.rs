@@ -117,7 +117,7 @@ fn subject(header: Option<&Header>, numbers: &Numbers) -> String {
     let Some(header) = header.filter(|header| names_a_run(header)) else {
         let kinds: Vec<String> = numbers.kinds.iter().take(5).map(|kind| shown(kind)).collect();
         return format!(
-            "history from another tool, with operations: {}",
+            "history from another tool; operation types: {}",
             if kinds.is_empty() { "none".into() } else { kinds.join(", ") }
         );
     };

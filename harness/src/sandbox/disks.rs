@@ -187,7 +187,10 @@ fn send(through: &UnixStream, descriptors: Vec<OwnedFd>) -> Result<()> {
     let mut buffer = SendAncillaryBuffer::new(&mut space);
     let descriptors: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();
     if !buffer.push(SendAncillaryMessage::ScmRights(&descriptors)) {
-        bail!("{} file descriptors do not fit into one message", descriptors.len());
+        bail!(
+            "cannot send {} file descriptors to the FUSE disk server in one message",
+            descriptors.len()
+        );
     }
     sendmsg(through, &[IoSlice::new(&[1])], &mut buffer, SendFlags::empty())
         .context("cannot send the FUSE device to the disk server")?;

@@ -190,7 +190,7 @@ fn a_program_that_fails_gives_an_error_and_no_verdict() {
         ("cat".to_owned(), vec!["the response to `init` must be", init]),
         ("yes".to_owned(), vec!["responded with `y`", init]),
         ("cat /dev/zero".to_owned(), vec!["a line of more than 16 MiB", init]),
-        (some_keys, vec!["null for all operations or for none"]),
+        (some_keys, vec!["a key for every operation, or null for every operation"]),
     ] {
         let said = check(&squall, &program, &[]);
         assert_says(&said, 254, &words);

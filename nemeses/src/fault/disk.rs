@@ -220,8 +220,9 @@ impl Family for SlowDisk {
         match self.delay_ms {
             1..=2_000 => Ok(()),
             delay => Err(format!(
-                "`delay_ms` is {delay}; it must be from 1 to 2000, because other faults have to \
-                 wait while Squall verifies the delay"
+                "`delay_ms` is {delay}; it must be from 1 to 2000 (Squall waits for a delayed \
+                 disk operation to verify this fault, so a longer delay would hold up other \
+                 faults)"
             )),
         }
     }

@@ -131,8 +131,8 @@ impl<K: LinkKind> Family for LinkFault<K> {
         }
         if K::part(&self.quality) != self.quality {
             return Err(format!(
-                "`quality` has a field that a `{kind}` fault does not support; move that field to \
-                 a separate fault of the matching kind"
+                "`quality` has a field that a `{kind}` fault does not support; set that field in \
+                 a separate fault that supports it"
             ));
         }
         self.quality.validate()?;

@@ -156,7 +156,8 @@ impl Family for Shrink {
         let n_here = here.iter().filter(stays).count();
         if n_here < to {
             return Err(Skipped(format!(
-                "{to} members must remain in the cluster, but only {n_here} of them are running"
+                "the fault would shrink the cluster to {to} members, but only {n_here} of the \
+                 members that could remain are running"
             )));
         }
         let nodes =

@@ -150,7 +150,7 @@ impl Abilities {
             (
                 *loss_ppm > 0 && !netem,
                 self.no_filters.clone(),
-                "packet loss through the packet filter",
+                "simulating packet loss with packet filter rules",
             ),
             (by_netem, emulator, "emulating netem with NFQUEUE"),
             (by_queue, queue(), "flapping, stalled or duplicating links"),
@@ -347,7 +347,7 @@ mod tests {
         let lossy = Quality { loss_ppm: 5, ..Quality::default() };
         assert_eq!(
             poor.refuses(&lossy).as_deref(),
-            Some("packet loss through the packet filter: no iptables")
+            Some("simulating packet loss with packet filter rules: no iptables")
         );
         assert!(poor.refuses(&lossy.with(&Quality::cut())).is_some());
     }

@@ -67,8 +67,8 @@ impl TargetChoice {
             TargetChoice::Source => match &roles.source {
                 Some(source) => fit(source, "source"),
                 None => Err(Skipped(
-                    "the fault targets the node that triggered it, but no node triggered this \
-                     fault"
+                    "the fault's target is `source` (the node that triggered the fault), but no \
+                     node triggered this fault"
                         .into(),
                 )),
             },

@@ -160,8 +160,9 @@ impl AddressPlan {
         let bits = u32::from(cidr.bits) + n_subnets.next_power_of_two().trailing_zeros();
         let too_small = |what: &str, n: usize| {
             format!(
-                "`cidr` {cidr} is too small: {what} needs {n} host addresses, which do not fit \
-                 into any of the {n_subnets} subnets of size /{bits}"
+                "`cidr` {cidr} is too small: {what} needs {n} host addresses, but the network is \
+                 split into {n_subnets} subnets of size /{bits}, and each has fewer addresses \
+                 than that"
             )
         };
         let fullest = topology.racks.iter().rev().max_by_key(|rack| rack.nodes.len());

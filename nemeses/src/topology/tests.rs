@@ -278,8 +278,8 @@ fn a_network_that_is_too_small_is_refused_by_who_finds_no_room() {
     assert_eq!(carve("3x5", "192.168.0.0/27"), Ok(()));
     assert_eq!(
         carve("3x6", "192.168.0.0/27").unwrap_err(),
-        "`cidr` 192.168.0.0/27 is too small: rack `rack1` needs 7 host addresses, which do not \
-         fit into any of the 4 subnets of size /29"
+        "`cidr` 192.168.0.0/27 is too small: rack `rack1` needs 7 host addresses, but the network \
+         is split into 4 subnets of size /29, and each has fewer addresses than that"
     );
     assert!(
         carve("3x1", "192.168.0.0/28")

@@ -68,8 +68,8 @@ impl RaftCore {
                     client,
                     Outcome::failed(
                         "refused",
-                        "an `add` step in the transaction would produce a negative or invalid \
-                         number",
+                        "an `add` step in the transaction would not produce a valid non-negative \
+                         integer",
                     ),
                 );
             }

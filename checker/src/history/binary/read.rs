@@ -246,7 +246,10 @@ impl<'a> Fields<'a> {
                 _ => return Err(wrong("a value has an unknown type tag")),
             };
             if extent.bytes > bytes_max {
-                return Err(wrong("a decoded value would be far larger than the file itself"));
+                return Err(wrong(
+                    "a value would expand to far more than the size of the file, so the file is \
+                     probably corrupt",
+                ));
             }
             if extent.depth > DEPTH_MAX {
                 return Err(wrong("a value is nested too deeply"));

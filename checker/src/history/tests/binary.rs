@@ -171,10 +171,10 @@ fn pairs_of_pairs_cannot_spell_an_endless_value() {
     for _ in 0..100 {
         value = history.values.pair_of(value, value);
     }
-    assert!(
-        refused(&bytes_of(&history))
-            .contains("a decoded value would be far larger than the file itself")
-    );
+    assert!(refused(&bytes_of(&history)).contains(
+        "a value would expand to far more than the size of the file, so the file is \
+         probably corrupt"
+    ));
 }
 
 #[test]

@@ -59,7 +59,7 @@ pub(super) fn check(calls: &Calls<'_>, messages: &Messages<'_>, coverage: &Cover
         })
     });
     if let Some(mut lost) = lost {
-        lost.because.push(format!("in total, no consumer polled {total}"));
+        lost.because.push(format!("in total, the history has {total} that no consumer polled"));
         return Ok(Some(*lost));
     }
     for Unpolled { send, message, .. } in &unpolled {
@@ -72,9 +72,9 @@ pub(super) fn check(calls: &Calls<'_>, messages: &Messages<'_>, coverage: &Cover
             continue;
         };
         return Err(format!(
-            "no consumer polled {total}, and the consumer that started from the beginning on line \
-             {} did not reach message {} in {}; to distinguish lost messages from delayed ones, \
-             {why}",
+            "the history has {total} that no consumer polled, and the consumer that started from \
+             the beginning on line {} did not reach message {} in {}; to distinguish lost \
+             messages from delayed ones, {why}",
             read.assign.invoked_line(),
             calls.value(*message),
             calls.key(message.key)

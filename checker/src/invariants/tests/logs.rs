@@ -106,7 +106,7 @@ fn unpolled_messages_are_counted_until_a_final_read_misses_them() {
         poll("[[:poll {}]]"),
     ];
     insta::assert_snapshot!(sentence(&all[..5]), @"valid: the log delivered each polled message once, in offset order; 1 acknowledged message was never polled");
-    insta::assert_snapshot!(sentence(&all[..7]), @"unknown: the log could not be checked: no consumer polled 1 acknowledged message, and the consumer that started from the beginning on line 11 did not reach message 32 in 4; to distinguish lost messages from delayed ones, keep polling until a poll returns no messages");
+    insta::assert_snapshot!(sentence(&all[..7]), @"unknown: the log could not be checked: the history has 1 acknowledged message that no consumer polled, and the consumer that started from the beginning on line 11 did not reach message 32 in 4; to distinguish lost messages from delayed ones, keep polling until a poll returns no messages");
     assert_eq!(sentence(&all), "invalid: the log lost a message");
 }
 

@@ -335,7 +335,9 @@ fn registers_may_have_held_different_values_before_the_recording_began() {
     let judgement = judged(&loaded, None, None, None);
     assert_eq!(judgement.verdict, Unknown, "{:#?}", judgement.findings);
     assert!(
-        message(&judgement).contains("record the earlier writes too"),
+        message(&judgement).contains(
+            "if the values were written before the history began, record those writes too"
+        ),
         "{}",
         message(&judgement)
     );

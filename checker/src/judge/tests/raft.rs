@@ -99,7 +99,7 @@ fn a_broken_rule_that_was_seen_online_is_confirmed_by_the_traces() {
     assert_eq!(
         judgement.notes,
         ["the run stopped at the first violation, which the online checker detected (rule: \
-             trace T1) 11 ms after the violation's last event at 2.605 s"]
+             trace T1) 11 ms after the event that proved the violation at 2.605 s"]
     );
 }
 

@@ -136,7 +136,7 @@ fn liveness_is_not_judged_before_the_heal_is_proved() {
         story.not_ready("n3", "recovery");
         story.stage("healed", |healed| healed["probe"] = json!(null));
     });
-    check(&unproved, Unknown, None, "the heal of fault 1 (partition) was not verified");
+    check(&unproved, Unknown, None, "Squall could not confirm that fault 1 (partition) was healed");
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn a_run_that_stopped_at_a_violation_is_judged_as_its_prefix_and_says_how_soon_i
     assert_eq!(
         judgement.notes,
         ["the run stopped at the first violation, which the online checker detected 11 ms \
-             after the violation's last operation returned at 2.605 s"]
+             after the response that proved the violation at 2.605 s"]
     );
 }
 
@@ -279,7 +279,8 @@ fn a_node_whose_clock_no_fault_reaches_is_named_and_others_are_not() {
         judged(&story).notes,
         [
             "clock faults do not affect n2 (`past`): the program reads the clock through direct \
-             system calls, which Squall does not intercept (12 of the 300 system calls observed)",
+             system calls, which Squall does not intercept (12 of the 300 system calls observed \
+             were such clock reads)",
             "cannot determine whether clock faults affect n3: no permission",
             "clock faults do not affect 2 processes of n4 (`jvm`): they run without Squall's \
              clock interception",

@@ -161,7 +161,9 @@ pub fn invalid<M: Model>(
     }
     match try_all(model, &items, configurations) {
         Some(false) => Ok(()),
-        Some(true) => Err(Rejection("the operations in the proof's window are linearizable")),
+        Some(true) => Err(Rejection(
+            "the operations that the proof gives as a counterexample are linearizable",
+        )),
         None => Err(TOO_LARGE),
     }
 }

@@ -55,12 +55,13 @@ impl Check<'_> {
                 looks_for_others || values_of(left_out.meaning).any(|value| kept.contains(&value));
             require(
                 left_out.meaning.written().is_none() || !bound,
-                "the proof's window omits a write that could explain the other operations",
+                "the proof's counterexample omits a write that could make its operations \
+                 linearizable",
             )?;
         }
         require(
             !has_order(&items, initial),
-            "the operations in the proof's window are linearizable",
+            "the operations that the proof gives as a counterexample are linearizable",
         )
     }
 }

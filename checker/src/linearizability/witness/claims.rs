@@ -149,8 +149,8 @@ impl<'a> Words<'a> {
                 }
             }
             Claim::Overtaken { read, first, lacks, saw } => format!(
-                "{} but contains {}, which was added later: that add began after the add of {} by \
-                 process {} had finished at {}",
+                "{} but contains {}, whose add began only after the add of {} by process {} had \
+                 finished at {}",
                 self.lacks(*read, lacks),
                 shown(saw),
                 shown(lacks),

@@ -73,8 +73,8 @@ fn refused_states(found: &Counterexample) -> String {
         count => format!("each of {count} states, such as"),
     };
     format!(
-        "the model rejects this operation after every valid order of the operations that returned \
-         earlier; the operation was tried in {which} {}",
+        "the model rejects this operation however the operations that returned earlier are \
+         ordered; it was rejected in {which} {}",
         states.join(", ")
     )
 }

@@ -58,8 +58,8 @@ impl Words<'_> {
         };
         let base = *self.refusal.window.iter().find(is_base)?;
         Some(format!(
-            "the value that was read begins with text that only `{}` by process {} can have \
-             written; that operation returned at {}",
+            "the start of the value that was read can only have come from `{}` by process {}, \
+             which returned at {}",
             described::operation(&model::of_general(self.history, base, None)),
             self.process(base),
             self.returned(base)

@@ -84,7 +84,7 @@ impl Choice {
             let away = plural(survives(cells, best).0.into(), "node");
             format!(
                 "it is {name} in theory, had no violation, and stays available with {away} down. \
-                 There were too few runs to distinguish its latency from that of {}",
+                 There were too few runs to tell whether it is faster or slower than {}",
                 others.join("; ")
             )
         };
@@ -190,7 +190,7 @@ mod tests {
         alike.theory.writes_survive = 0;
         let chosen = choice(&[&alike, &sound]);
         assert_eq!(chosen.setting.as_deref(), Some("R=2 W=2"), "it serves with a node away");
-        assert!(chosen.why.ends_with("latency from that of R=1 W=3"), "{chosen:?}");
+        assert!(chosen.why.ends_with("faster or slower than R=1 W=3"), "{chosen:?}");
         assert_eq!(choice(&[&fast, &refuted]).setting, None);
     }
 

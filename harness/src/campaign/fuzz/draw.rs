@@ -174,11 +174,9 @@ impl Source<'_> {
             asked.into_iter().take(2).chain(self.with.iter().cloned()).collect();
         let why = of_words(&words).err().map_or_else(
             || match self.simulated {
-                true => {
-                    "the options are not supported by the simulator, or conflict with the options \
-                     that the fuzzer generates"
-                        .to_owned()
-                }
+                true => "the options that you specified are not supported by the simulator, or \
+                     conflict with the options that the fuzzer generates for each run"
+                    .to_owned(),
                 false => {
                     "the options that you specified conflict with the options that the fuzzer \
                      generates for each run"

@@ -116,7 +116,8 @@ impl Judged {
             let failures = plural(self.not_seen.len() as u64, "known failure");
             let runs = plural(to_go.into(), "clean run");
             self.reason = Some(format!(
-                "{failures} did not recur in this campaign; confirming a fix takes another {runs}"
+                "{failures} did not recur in this campaign, but Squall needs another {runs} to \
+                 confirm a fix"
             ));
             self.verdict = self.verdict.max(Verdict::Unknown);
         }
@@ -305,8 +306,8 @@ mod tests {
         assert_eq!(night.verdict, Verdict::Unknown);
         assert_eq!(
             night.reason.unwrap(),
-            "1 known failure did not recur in this campaign; confirming a fix takes another 82 \
-             clean runs"
+            "1 known failure did not recur in this campaign, but Squall needs another 82 clean \
+             runs to confirm a fix"
         );
         assert_eq!(with(&good, 81).not_seen[0].to_go, 1);
         assert_eq!(with(&good, 82).verdict, Verdict::Valid, "it is settled");

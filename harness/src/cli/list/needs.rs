@@ -33,7 +33,7 @@ pub(super) fn lines(info: &FaultInfo) -> Vec<String> {
     let options = options.into_iter().filter(|(is_needed, _)| *is_needed);
     [format!("needs from the machine: {machine}"), format!("needs from the store: {store}")]
         .into_iter()
-        .chain(options.map(|(_, option)| format!("needs in the run's settings: {option}")))
+        .chain(options.map(|(_, option)| format!("needs the run to be configured with {option}")))
         .collect()
 }
 
@@ -147,7 +147,7 @@ mod tests {
             others("grow"),
             [
                 "needs from the store: a way to add new nodes",
-                "needs in the run's settings: spare nodes (`--spares`)"
+                "needs the run to be configured with spare nodes (`--spares`)"
             ]
         );
     }

@@ -121,7 +121,10 @@ impl Family for MisdirectedWrite {
 
     fn check(&self) -> Result<(), String> {
         match self.every {
-            0 => Err("`every` is 0; it must be at least 1, which misdirects every write".into()),
+            0 => {
+                Err("`every` is 0; it must be at least 1 (a value of N misdirects every Nth write)"
+                    .into())
+            }
             _ => Ok(()),
         }
     }

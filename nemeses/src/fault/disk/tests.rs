@@ -186,14 +186,14 @@ fn names_the_word_that_is_wrong() {
         );
     }
     let astray = MisdirectedWrite { target: any(), every: 0, seed: 1 };
-    check(&astray, "`every` is 0; it must be at least 1, which misdirects every write");
+    check(&astray, "`every` is 0; it must be at least 1 (a value of N misdirects every Nth write)");
     for kib_per_s in [0, u64::MAX] {
         let rate = DiskRate { target: any(), kib_per_s };
         check(&rate, &format!("`kib_per_s` is {kib_per_s}; it must be from 1 to 16777216"));
     }
     check(
         &SlowDisk { target, delay_ms: 0 },
-        "`delay_ms` is 0; it must be from 1 to 2000, because other faults have to wait while \
-         Squall verifies the delay",
+        "`delay_ms` is 0; it must be from 1 to 2000 (Squall waits for a delayed disk operation to \
+         verify this fault, so a longer delay would hold up other faults)",
     );
 }

@@ -55,8 +55,8 @@ fn names_the_word_that_is_wrong() {
     );
     check(
         r#"{"delay":{"on":"everywhere","quality":{"delay_us":50000,"loss_ppm":20000}}}"#,
-        "`quality` has a field that a `delay` fault does not support; move that field to a \
-         separate fault of the matching kind",
+        "`quality` has a field that a `delay` fault does not support; set that field in a \
+         separate fault that supports it",
     );
     check(
         r#"{"delay":{"on":{"links":["n1>n9"]},"quality":{"delay_us":50000}}}"#,

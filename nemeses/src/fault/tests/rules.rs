@@ -227,7 +227,8 @@ fn the_source_of_an_event_is_hit_if_there_was_one() {
     let skipped = fault.resolve(&nodes(3), &State::default(), &Roles::default()).unwrap_err();
     assert_eq!(
         skipped.to_string(),
-        "the fault targets the node that triggered it, but no node triggered this fault"
+        "the fault's target is `source` (the node that triggered the fault), but no node \
+         triggered this fault"
     );
 }
 
@@ -295,7 +296,8 @@ fn a_cluster_shrinks_to_nodes_that_run_and_never_twice_at_once() {
     let only_one_runs = State { down: names(&["n1", "n2", "n3", "n4"]), ..State::default() };
     assert_eq!(
         gone(&only_one_runs).unwrap_err().to_string(),
-        "2 members must remain in the cluster, but only 1 of them are running"
+        "the fault would shrink the cluster to 2 members, but only 1 of the members that could \
+         remain are running"
     );
     let shrunk = State { removed: names(&["n3"]), ..State::default() };
     assert!(gone(&shrunk).unwrap_err().to_string().starts_with("another fault has removed n3"));

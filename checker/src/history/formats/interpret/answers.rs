@@ -126,7 +126,8 @@ fn of_cas(
         }
         _ if text.starts_with(['[', '{']) || is_acknowledgement(&text) => Answer::Done,
         _ => Answer::Open(
-            "the result could be the previous value or some other number that the store returns",
+            "the result could be the register's previous value or unrelated to that value, such \
+             as a revision number",
         ),
     }
 }

@@ -105,8 +105,8 @@ pub(super) fn apply(history: &mut History, given: Given<'_>) -> Result<Option<St
             &*format!("{n_dropped} reads of nil were")
         };
         format!(
-            "{reads} ignored, because in this format nil can also mean that the read returned no \
-             result"
+            "{reads} ignored, because this format uses nil both for an empty register and for a \
+             read whose result was not recorded"
         )
     }))
 }

@@ -157,7 +157,7 @@ fn a_set_that_forgets_invents_and_disagrees() {
     assert_snapshot!(said("2 read null 20 30 [6] \n 1 add 6 40 50 6"), @"the read by process 2 (0.020 s to 0.030 s) contains 6, before process 1 began to add it at 0.040 s");
     assert_snapshot!(said("1 add 6 0 10 6 \n 2 read null 20 30 [6,6]"), @"the read by process 2 (0.020 s to 0.030 s) contains 6 twice");
     assert_snapshot!(said("1 add 5 0 50 5 \n 2 add 6 0 50 6 \n 3 read null 5 10 [5] \n 4 read null 5 10 [6]"), @"the read by process 4 (0.005 s to 0.010 s) contains 6 but not 5, while the read by process 3 (0.005 s to 0.010 s) contains 5 but not 6, and neither element was removed");
-    assert_snapshot!(said("1 add 5 0 10 5 \n 2 add 6 20 - 6 \n 3 read null 5 30 [6]"), @"the read by process 3 (0.005 s to 0.030 s) is missing 5 but contains 6, which was added later: that add began after the add of 5 by process 1 had finished at 0.010 s");
+    assert_snapshot!(said("1 add 5 0 10 5 \n 2 add 6 20 - 6 \n 3 read null 5 30 [6]"), @"the read by process 3 (0.005 s to 0.030 s) is missing 5 but contains 6, whose add began only after the add of 5 by process 1 had finished at 0.010 s");
     assert_snapshot!(said("1 add 5 0 10 5 \n 2 contains 5 20 30 false"), @"the contains by process 2 (0.020 s to 0.030 s) did not find 5, although process 1 had finished adding that element at 0.010 s");
 }
 
