@@ -149,7 +149,7 @@ fn what_does_not_go_together_is_refused_in_a_sentence() {
         ("--overlay vxlan --network switch", "needs the network back end `kernel`"),
         (
             "--overlay vxlan --faults reset",
-            "links below an overlay network can be cut (`partition`) but not degraded",
+            "links that carry an overlay network can be cut (`partition`) but not degraded",
         ),
         ("--overlay gre", "invalid value 'gre'"),
         ("--overlay vxlan --lb", "remove one of them"),
