@@ -45,7 +45,10 @@ fn check_says_where(reason: &str, begin: &str) {
 fn a_budget_of_configurations_ends_with_how_far_the_key_is_proved() {
     let budget = Budget { configurations: 500, ..Budget::default() };
     let reason = unknown(&Options { budget, ..Options::default() });
-    check_says_where(&reason, "the search reached its limit of 500 configurations between ");
+    check_says_where(
+        &reason,
+        "the search reached its limit of 500 configurations (search states) between ",
+    );
 }
 
 #[test]

@@ -86,7 +86,7 @@ fn says_why_nobody_was_hit() {
     let coordinator = TargetChoice::Coordinator { key_pick: 1, order: nodes(3) };
     assert_eq!(
         skipped(Fault::Kill(Kill { target: coordinator }), &Roles::default()),
-        "no key is in use yet"
+        "the fault targets the coordinator or replicas of a key, but no key is in use yet"
     );
     assert_eq!(
         skipped(Fault::Kill(Kill { target: TargetChoice::Leader }), &served(None)),
