@@ -94,7 +94,8 @@ fn feeds_that_lose_nothing_are_valid() {
 #[ignore = "slow: runs a real cluster"]
 fn every_mistake_of_a_feed_is_found() {
     for (mistake, said) in [
-        ("lost", "lost `"),
+        // The first lost event may be a write or a delete.
+        ("lost", " on n1 lost "),
         ("changed", "which no client wrote"),
         ("twice", "twice within one subscription"),
         ("early", "after its bookmark"),
