@@ -391,6 +391,10 @@ fn only_the_folders_the_owner_fixed_stand_at_the_top() {
     assert!(wrong.is_empty(), "folders that may not stand at the top: {}", wrong.join(", "));
 }
 
+/// Files that the manual tells its readers to create.
+const USER_FILES: &[&str] =
+    &["squall.toml", "gate.toml", "maelstrom.toml", "sentinel.toml", "NAME.toml"];
+
 /// Words between backticks and link targets that look like paths of this repository.
 fn paths_named_in(text: &str) -> Vec<String> {
     let mut named = Vec::new();
@@ -402,10 +406,9 @@ fn paths_named_in(text: &str) -> Vec<String> {
         let ours = ALLOWED.iter().any(|(folder, _, _)| *folder == first)
             || [".ci", ".github", "results"].contains(&first);
         let plain = path.chars().all(|c| c.is_ascii_alphanumeric() || "._-/{},".contains(c));
-        // Our files at the top are capitalized; `squall.toml` and the like belong to the reader.
         let root_file = !path.contains('/')
-            && path.starts_with(char::is_uppercase)
-            && [".md", "Cargo.toml"].iter().any(|end| path.ends_with(end))
+            && [".md", ".toml"].iter().any(|end| path.ends_with(end))
+            && !USER_FILES.contains(&path)
             && plain;
         if (ours && path.contains('/') && plain) || root_file {
             named.push(path.to_owned());
