@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use squall_checker::history::formats::{ReadOptions, understand};
+use squall_checker::formats::{ReadOptions, understand};
 use squall_checker::judge::{Judging, Traces, judge_interpretations};
 use squall_checker::verdict::Verdict;
 

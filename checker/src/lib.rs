@@ -22,6 +22,7 @@
 
 pub mod escape;
 mod feeds;
+pub mod formats;
 pub mod history;
 pub mod invariants;
 pub mod judge;

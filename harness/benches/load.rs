@@ -8,10 +8,10 @@ use std::sync::OnceLock;
 
 use divan::Bencher;
 use divan::counter::ItemsCount;
+use squall_checker::formats::{Chunking, ReadOptions, read};
 use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
 use squall_checker::history::event::EventType;
-use squall_checker::history::formats::{Chunking, ReadOptions, read};
 use squall_checker::history::write::{LineValue, OperationLine, write_operation};
 
 const OPERATIONS: u64 = 1_000_000;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
-use squall_checker::history::formats::{ReadOptions, read};
+use squall_checker::formats::{ReadOptions, read};
 use squall_checker::linearizability::{Witness, check, first_violation};
 use squall_checker::verdict::Verdict;
 

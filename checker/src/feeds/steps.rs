@@ -4,9 +4,9 @@ use std::borrow::Cow;
 
 use rustc_hash::FxHashMap;
 
+use crate::formats::interpret::{Part, REAL_NULL, steps};
 use crate::history::History;
 use crate::history::feeds::{Content, content};
-use crate::history::formats::interpret::{Part, REAL_NULL, steps};
 use crate::history::operation::{MISMATCH, Operation, Outcome};
 use crate::history::parts::PARTS;
 use crate::history::values::ValueId;

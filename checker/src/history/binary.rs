@@ -28,11 +28,11 @@ mod write;
 
 #[cfg(test)]
 pub(super) use self::checksum::checksum;
-pub(super) use self::read::read;
+pub(crate) use self::read::read;
 pub use self::write::write_binary;
 
 /// What every file begins with.
-pub(super) const MAGIC: [u8; 8] = *b"\x89SQH\r\n\x1a\n";
+pub(crate) const MAGIC: [u8; 8] = *b"\x89SQH\r\n\x1a\n";
 
 /// The version we write and read.
 const VERSION: u32 = 2;

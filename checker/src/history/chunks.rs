@@ -53,7 +53,7 @@ const FIRST_BYTES: usize = 16 << 10;
 const UNFINISHED_BYTES_MAX: usize = LINE_BYTES_MAX + 2;
 
 /// What reads one format of lines.
-pub(super) trait LineReader: Send {
+pub(crate) trait LineReader: Send {
     /// What is known of a line of the usual spelling from its bytes alone.
     type Row: Send + Sync;
 
@@ -80,7 +80,7 @@ pub(super) trait LineReader: Send {
 ///
 /// # Errors
 /// The first of the file, in the order of its lines.
-pub(super) fn read<L: LineReader>(
+pub(crate) fn read<L: LineReader>(
     source: impl Read + Send,
     lines: &mut L,
     chunking: Chunking,

@@ -9,7 +9,7 @@ use super::values::ValueId;
 
 /// Where a text stands among the bytes that it was read from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Span {
+pub(crate) struct Span {
     begin: u32,
     length: u32,
 }
@@ -23,38 +23,38 @@ impl Span {
 
     /// Its bytes.
     #[inline]
-    pub(super) fn of(self, bytes: &[u8]) -> &[u8] {
+    pub(crate) fn of(self, bytes: &[u8]) -> &[u8] {
         &bytes[self.begin as usize..][..self.length as usize]
     }
 
     /// The same of bytes that are known to be text.
     #[inline]
-    pub(super) fn of_text(self, text: &str) -> &str {
+    pub(crate) fn of_text(self, text: &str) -> &str {
         &text[self.begin as usize..][..self.length as usize]
     }
 
     /// Its text.
     #[inline]
-    pub(super) fn text(self, bytes: &[u8]) -> &str {
+    pub(crate) fn text(self, bytes: &[u8]) -> &str {
         std::str::from_utf8(self.of(bytes)).expect("the cursor looked at it")
     }
 }
 
 /// What is left of some bytes. Every method answers `None` for whatever it does not expect.
-pub(super) struct Cursor<'a> {
+pub(crate) struct Cursor<'a> {
     all: &'a [u8],
     rest: &'a [u8],
 }
 
 impl<'a> Cursor<'a> {
     #[inline]
-    pub(super) fn new(all: &'a [u8], begin: usize) -> Cursor<'a> {
+    pub(crate) fn new(all: &'a [u8], begin: usize) -> Cursor<'a> {
         Cursor { all, rest: &all[begin..] }
     }
 
     /// Where it stands.
     #[inline]
-    pub(super) fn place(&self) -> usize {
+    pub(crate) fn place(&self) -> usize {
         self.all.len() - self.rest.len()
     }
 
@@ -64,12 +64,12 @@ impl<'a> Cursor<'a> {
     }
 
     #[inline]
-    pub(super) fn peek(&self) -> Option<u8> {
+    pub(crate) fn peek(&self) -> Option<u8> {
         self.rest.first().copied()
     }
 
     #[inline]
-    pub(super) fn literal<const N: usize>(&mut self, expected: &[u8; N]) -> Option<()> {
+    pub(crate) fn literal<const N: usize>(&mut self, expected: &[u8; N]) -> Option<()> {
         let (head, tail) = self.rest.split_first_chunk::<N>()?;
         if head != expected {
             return None;
@@ -81,7 +81,7 @@ impl<'a> Cursor<'a> {
     /// Up to 18 digits, which fit 63 bits with room to spare, without a leading zero. Eight at a
     /// time: numbers are half of a line.
     #[inline]
-    pub(super) fn number(&mut self) -> Option<u64> {
+    pub(crate) fn number(&mut self) -> Option<u64> {
         let (mut number, mut length) = (0, 0);
         while let Some(eight) = self.rest[length..].first_chunk::<8>() {
             let (digits, count) = leading_digits(*eight);
@@ -120,7 +120,7 @@ impl<'a> Cursor<'a> {
 
     /// An integer that is a value by itself.
     #[inline]
-    pub(super) fn integer(&mut self) -> Option<ValueId> {
+    pub(crate) fn integer(&mut self) -> Option<ValueId> {
         let negative = self.peek()? == b'-';
         if negative {
             self.rest = &self.rest[1..];
@@ -131,7 +131,7 @@ impl<'a> Cursor<'a> {
 
     /// A text without escapes, behind its first quotation mark; the last one is passed.
     #[inline]
-    pub(super) fn text(&mut self) -> Option<Span> {
+    pub(crate) fn text(&mut self) -> Option<Span> {
         let (mut length, mut bits) = (0, 0);
         loop {
             let byte = *self.rest.get(length)?;

@@ -27,7 +27,7 @@ pub(crate) struct ExtraFields {
     /// [`Operation`] of unknown outcome has no end, but its error may turn out to be an answer.
     info_times: Vec<(u64, u64)>,
     /// The fields that the reader has taken for the status of an operation.
-    pub(super) status_names: Vec<String>,
+    pub(crate) status_names: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -63,7 +63,7 @@ impl ExtraFields {
 
     /// The table in which some fields are replaced by those that `replace` returns for their name and
     /// value; `None` if it replaces none.
-    pub(super) fn with_replacements(
+    pub(crate) fn with_replacements(
         &self,
         replace: impl Fn(&str, &str) -> Option<Vec<(String, String)>>,
     ) -> Option<ExtraFields> {
@@ -93,7 +93,7 @@ impl ExtraFields {
     }
 
     /// The lines and times of the ends with an unknown outcome.
-    pub(super) fn info_times(&self) -> &[(u64, u64)] {
+    pub(crate) fn info_times(&self) -> &[(u64, u64)] {
         &self.info_times
     }
 
@@ -142,7 +142,7 @@ impl History {
     }
 
     /// The table of extra fields, for a reader that fills it.
-    pub(super) fn extra_fields_mut(&mut self) -> &mut ExtraFields {
+    pub(crate) fn extra_fields_mut(&mut self) -> &mut ExtraFields {
         Arc::make_mut(self.values.extra_fields.get_or_insert_default())
     }
 
@@ -156,7 +156,7 @@ impl History {
 ///
 /// # Errors
 /// If the text is not one object.
-pub(super) fn object_fields(json: &[u8]) -> serde_json::Result<Vec<(Text<'_>, &RawValue)>> {
+pub(crate) fn object_fields(json: &[u8]) -> serde_json::Result<Vec<(Text<'_>, &RawValue)>> {
     struct InOrder;
     impl<'de> Visitor<'de> for InOrder {
         type Value = Vec<(Text<'de>, &'de RawValue)>;
@@ -179,7 +179,7 @@ pub(super) fn object_fields(json: &[u8]) -> serde_json::Result<Vec<(Text<'_>, &R
 
 /// The fields of a JSON line other than the `known` ones, of which it has at least `n_known`.
 /// Counting the colons spares most lines a second parse.
-pub(super) fn other_fields<'a>(
+pub(crate) fn other_fields<'a>(
     line: &'a [u8],
     known: &[&str],
     n_known: usize,

@@ -222,7 +222,7 @@ fn may_be_feed(text: &[u8]) -> bool {
 }
 
 /// Whether a text of JSON says that it is a line of a feed.
-pub(super) fn is_feed(text: &[u8]) -> bool {
+pub(crate) fn is_feed(text: &[u8]) -> bool {
     #[derive(Deserialize)]
     struct Kind<'a> {
         #[serde(borrow, rename = "type")]
@@ -237,7 +237,7 @@ impl Feeds {
     ///
     /// # Errors
     /// If it is one that cannot be read.
-    pub(super) fn take(&mut self, text: &[u8], number: u64) -> Result<bool, serde_json::Error> {
+    pub(crate) fn take(&mut self, text: &[u8], number: u64) -> Result<bool, serde_json::Error> {
         if !may_be_feed(text) {
             return Ok(false);
         }
@@ -303,7 +303,7 @@ impl Feeds {
     }
 
     /// Replaces the values of events. `replacement` gives the JSON text of the new one, or none.
-    pub(super) fn replace_values(&mut self, replacement: impl Fn(&str) -> Option<String>) {
+    pub(crate) fn replace_values(&mut self, replacement: impl Fn(&str) -> Option<String>) {
         let mut replaced: FxHashMap<Content, Content> = FxHashMap::default();
         let mut openings = std::mem::take(&mut self.openings);
         for item in openings.iter_mut().flat_map(|opening| &mut opening.items) {
@@ -318,7 +318,7 @@ impl Feeds {
     }
 
     /// A value as JSON text; `None` for a delete and for an event without a value.
-    pub(super) fn json(&self, value: Content) -> Option<String> {
+    pub(crate) fn json(&self, value: Content) -> Option<String> {
         if [Content::Null, Content::UNSTATED].contains(&value) {
             return None;
         }
@@ -364,7 +364,7 @@ impl Feeds {
     }
 
     /// The values of events that are neither integers nor null.
-    pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
         self.texts.iter()
     }
 

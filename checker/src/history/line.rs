@@ -18,33 +18,33 @@ use super::vocabulary::Term;
 
 /// The fields that the judge needs of an operation's line. Other fields are skipped.
 #[derive(Debug, Deserialize)]
-pub(super) struct Line<'a> {
-    pub(super) time: u64,
+pub(crate) struct Line<'a> {
+    pub(crate) time: u64,
     #[serde(rename = "type")]
-    pub(super) kind: EventType,
+    pub(crate) kind: EventType,
     #[serde(borrow)]
-    pub(super) process: Actor<'a>,
+    pub(crate) process: Actor<'a>,
     /// Transactions are known without it.
     #[serde(borrow, default = "unnamed")]
-    pub(super) f: Text<'a>,
+    pub(crate) f: Text<'a>,
     #[serde(borrow, default)]
-    pub(super) key: Option<Text<'a>>,
+    pub(crate) key: Option<Text<'a>>,
     /// `None` only if the field is missing; an explicit `null` is a value.
     #[serde(borrow, default, deserialize_with = "present")]
-    pub(super) value: Option<Json<'a>>,
+    pub(crate) value: Option<Json<'a>>,
     #[serde(borrow, default)]
-    pub(super) node: Option<Text<'a>>,
+    pub(crate) node: Option<Text<'a>>,
     /// JSON. Null is no error.
     #[serde(borrow, default, deserialize_with = "error_text")]
-    pub(super) error: Option<&'a str>,
+    pub(crate) error: Option<&'a str>,
 }
 
 /// The fields of a line of Squall's format.
-pub(super) const EVENT_FIELDS: [&str; 9] =
+pub(crate) const EVENT_FIELDS: [&str; 9] =
     ["index", "time", "type", "process", "f", "key", "value", "node", "error"];
 
 /// The function of an operation that names none.
-pub(super) const UNNAMED: &str = "nil";
+pub(crate) const UNNAMED: &str = "nil";
 
 fn unnamed() -> Text<'static> {
     Text(UNNAMED.into())
@@ -52,7 +52,7 @@ fn unnamed() -> Text<'static> {
 
 impl Line<'_> {
     /// The line as a mark: an `info` of a process that has no open operation.
-    pub(super) fn mark(&self, process: u64) -> Event {
+    pub(crate) fn mark(&self, process: u64) -> Event {
         let value = |json: &str| serde_json::from_str(json).unwrap_or_default();
         let name = |text: &Text<'_>| text.as_str().to_owned();
         Event {
@@ -76,7 +76,7 @@ impl Line<'_> {
 
 /// A value of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Json<'a> {
+pub(crate) enum Json<'a> {
     /// As it stands in the file: valid JSON.
     Text(&'a str),
     /// One that is its own number: an integer or null.
@@ -106,18 +106,18 @@ pub(super) fn optional_name<'de, D: Deserializer<'de>>(
 
 /// Who acts: a process with a number, or somebody with a name.
 #[derive(Debug)]
-pub(super) enum Actor<'a> {
+pub(crate) enum Actor<'a> {
     Client(u64),
     Named(Cow<'a, str>),
 }
 
 /// A string, or a number taken as its digits: foreign histories number their keys.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Text<'a>(pub(super) Cow<'a, str>);
+pub(crate) struct Text<'a>(pub(crate) Cow<'a, str>);
 
 impl Text<'_> {
     #[inline]
-    pub(super) fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 }
@@ -172,14 +172,14 @@ impl<'de: 'a, 'a> Deserialize<'de> for Text<'a> {
 /// What of an `error` field decides something: `{"kind": "mismatch", "seen": 5}`. Other shapes are
 /// for people.
 #[derive(Debug, Default)]
-pub(super) struct ErrorNote<'a> {
-    pub(super) kind: Option<Cow<'a, str>>,
-    pub(super) seen: Option<Json<'a>>,
+pub(crate) struct ErrorNote<'a> {
+    pub(crate) kind: Option<Cow<'a, str>>,
+    pub(crate) seen: Option<Json<'a>>,
 }
 
 impl<'a> ErrorNote<'a> {
     /// Reads an error as it stands in the file. A bare string is its own kind.
-    pub(super) fn of(error: &'a str) -> ErrorNote<'a> {
+    pub(crate) fn of(error: &'a str) -> ErrorNote<'a> {
         #[derive(Deserialize)]
         struct Fields<'a> {
             #[serde(borrow, default)]

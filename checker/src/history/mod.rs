@@ -33,21 +33,20 @@ use self::values::{ValueId, ValueTable};
 pub(crate) mod annotations;
 pub mod binary;
 pub mod build;
-mod chunks;
-mod cursor;
+pub(crate) mod chunks;
+pub(crate) mod cursor;
 pub mod error;
 pub mod event;
 pub(crate) mod extra_fields;
 mod fast_line;
 pub mod feeds;
-pub mod formats;
-mod line;
+pub(crate) mod line;
 pub mod logged;
 pub mod mark;
 pub mod moments;
 pub mod names;
 pub mod operation;
-mod pairing;
+pub(crate) mod pairing;
 pub mod parts;
 pub mod read;
 #[cfg(test)]
@@ -57,6 +56,9 @@ mod tests;
 pub mod values;
 pub(crate) mod vocabulary;
 pub mod write;
+
+#[doc(hidden)]
+pub use crate::formats;
 
 /// A whole history. Names and values of the operations are numbers; the methods give them back.
 #[derive(Debug, Clone, Default)]
@@ -295,7 +297,8 @@ fn with_plain_fractions(text: &str) -> Cow<'_, str> {
 
 /// Null stands for the initial value, and `REAL_NULL` for null.
 fn with_initial(text: &str, initial: &str) -> String {
-    let pieces = text.split(formats::interpret::REAL_NULL).map(|it| replace_nulls(it, initial));
+    let pieces =
+        text.split(crate::formats::interpret::REAL_NULL).map(|it| replace_nulls(it, initial));
     pieces.collect::<Vec<_>>().join("null")
 }
 

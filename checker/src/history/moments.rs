@@ -10,7 +10,7 @@ use super::History;
 use crate::seconds::with_digits;
 
 /// The step between the events of a file without times.
-pub(super) const STEP_NS: u64 = 1_000;
+pub(crate) const STEP_NS: u64 = 1_000;
 
 /// How the times of a history's operations relate to the times in its file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Moments {
 
     /// Those of a history whose lines say when an event happened. `file_ns` gives the file's time
     /// for a time here.
-    pub(super) fn by_lines(history: &History, file_ns: impl Fn(u64) -> u64) -> Moments {
+    pub(crate) fn by_lines(history: &History, file_ns: impl Fn(u64) -> u64) -> Moments {
         let placed = |here_ns, line| Placed { here_ns, file_ns: file_ns(here_ns), line };
         let events = history.operations.iter().flat_map(|operation| {
             let returned = operation.returned_ns().zip(operation.complete_line());

@@ -15,7 +15,7 @@ pub struct Names {
 
 impl Names {
     /// The place of `name`, which is added at the end if it is new.
-    pub(super) fn intern(&mut self, name: &str) -> usize {
+    pub(crate) fn intern(&mut self, name: &str) -> usize {
         if let Some(&place) = self.places.get(name) {
             return place;
         }

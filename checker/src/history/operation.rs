@@ -21,7 +21,7 @@ impl KeyId {
     }
 
     /// A number that is never 0.
-    pub(super) fn number(self) -> u32 {
+    pub(crate) fn number(self) -> u32 {
         self.0.get()
     }
 
@@ -90,16 +90,16 @@ pub struct Operation {
     /// When it was handed to the socket, in nanoseconds on the history's clock.
     pub invoked_ns: u64,
     /// When it returned; [`NEVER_NS`] if nobody knows that it did.
-    pub(super) returned_ns: u64,
+    pub(crate) returned_ns: u64,
     /// The invocation's value; [`ValueId::NULL`] for a read.
     pub argument: ValueId,
     /// What the completion saw; see [`Operation::observed`].
-    pub(super) observed: ValueId,
+    pub(crate) observed: ValueId,
     /// The object acted on; `None` for operations on the whole store.
     pub key: Option<KeyId>,
-    pub(super) invoke_line: u32,
+    pub(crate) invoke_line: u32,
     /// 0 if there is none.
-    pub(super) complete_line: u32,
+    pub(crate) complete_line: u32,
     /// What it does.
     pub f: Function,
     /// The node that was asked.
@@ -118,7 +118,7 @@ pub const MISMATCH: &str = "mismatch";
 pub(crate) const UNSAID: &str = "unsaid";
 
 /// The return of an operation that is open to the end of time.
-pub(super) const NEVER_NS: u64 = u64::MAX;
+pub(crate) const NEVER_NS: u64 = u64::MAX;
 
 impl Operation {
     /// When its reply was read, in nanoseconds; `None` if the outcome is unknown, because then it

@@ -18,7 +18,7 @@ use super::{History, Names};
 use crate::escape::visible;
 
 /// Times past this are refused, so that sums of two times fit everywhere. 2^62 ns are 146 years.
-pub(super) const TIME_NS_MAX: u64 = 1 << 62;
+pub(crate) const TIME_NS_MAX: u64 = 1 << 62;
 
 /// Most kinds of errors that are told apart, and their longest name: both come from nodes. The rest
 /// is counted as [`OTHER_ERROR`].
@@ -31,14 +31,14 @@ const NAME_CHARS_MAX: usize = 60;
 
 /// Clients with names get numbers from here on while the file is read; at the end they follow the
 /// highest number of the file.
-pub(super) const NAMED_FIRST: u64 = 1 << 63;
+pub(crate) const NAMED_FIRST: u64 = 1 << 63;
 
 /// Who acts and is not a client: their lines are marks.
-pub(super) const ACTORS: [&str; 2] = ["nemesis", "harness"];
+pub(crate) const ACTORS: [&str; 2] = ["nemesis", "harness"];
 
 /// What each process is doing.
 #[derive(Default)]
-pub(super) struct Pairing {
+pub(crate) struct Pairing {
     /// Never iterated: its order is nobody's.
     processes: FxHashMap<u64, State>,
     /// The process that a name stands for now. Never iterated either.
@@ -65,14 +65,14 @@ enum State {
 impl Pairing {
     /// For a file whose values still have to be taken apart: a write may be acknowledged with more
     /// than its value.
-    pub(super) fn of_raw_values() -> Pairing {
+    pub(crate) fn of_raw_values() -> Pairing {
         Pairing { values_are_raw: true, ..Pairing::default() }
     }
 
     /// The process of a client that the file calls by this name; `None` if the line is a mark.
     /// Whoever invokes is a client. After an operation of unknown outcome the name goes on as
     /// another process.
-    pub(super) fn process_of(&mut self, name: &str, kind: EventType) -> Option<u64> {
+    pub(crate) fn process_of(&mut self, name: &str, kind: EventType) -> Option<u64> {
         let known = self.by_name.get(name).copied();
         match (known, kind) {
             _ if ACTORS.contains(&name) => None,
@@ -97,12 +97,12 @@ impl Pairing {
     }
 
     /// Whether a process has no open operation: an `info` of it is a mark then.
-    pub(super) fn has_nothing_open(&self, process: u64) -> bool {
+    pub(crate) fn has_nothing_open(&self, process: u64) -> bool {
         !matches!(self.processes.get(&process), Some(State::Open(_)))
     }
 
     /// Takes up the next event of a client.
-    pub(super) fn take(
+    pub(crate) fn take(
         &mut self,
         history: &mut History,
         process: u64,
@@ -178,7 +178,7 @@ impl Pairing {
     }
 
     /// The history once the file has ended: what is still open stays open.
-    pub(super) fn finish(self, mut history: History) -> History {
+    pub(crate) fn finish(self, mut history: History) -> History {
         history.operations.shrink_to_fit();
         number_names(&mut history, self.names);
         history
@@ -186,7 +186,7 @@ impl Pairing {
 }
 
 /// Gives processes with names the numbers behind all others.
-pub(super) fn number_names(history: &mut History, names: Vec<Arc<str>>) {
+pub(crate) fn number_names(history: &mut History, names: Vec<Arc<str>>) {
     if names.is_empty() {
         return;
     }
@@ -287,7 +287,7 @@ fn complete(
 
 /// Whether the value of this function matters even if it fails: a poll in an aborted transaction
 /// may have advanced the consumer of a log.
-pub(super) fn may_poll(f: &str) -> bool {
+pub(crate) fn may_poll(f: &str) -> bool {
     matches!(f, "txn" | "poll")
 }
 
@@ -397,7 +397,7 @@ fn value(history: &mut History, json: Option<Json<'_>>) -> Result<ValueId, ReadE
     }
 }
 
-pub(super) fn function(history: &mut History, name: &str) -> Result<Function, ReadErrorKind> {
+pub(crate) fn function(history: &mut History, name: &str) -> Result<Function, ReadErrorKind> {
     Ok(match name {
         "read" => Function::Read,
         "write" => Function::Write,
@@ -418,7 +418,7 @@ fn small_id(names: &mut Names, name: &str, what: &'static str) -> Result<SmallId
     SmallId::new(place).ok_or(ReadErrorKind::TooMany { what, limit: u64::from(u16::MAX) })
 }
 
-pub(super) fn error_kind(history: &mut History, kind: &str) -> Option<SmallId> {
+pub(crate) fn error_kind(history: &mut History, kind: &str) -> Option<SmallId> {
     let known = history.error_kinds.find(kind).is_some();
     let kind = if known
         || (kind.len() <= ERROR_KIND_BYTES_MAX && history.error_kinds.len() < ERROR_KINDS_MAX)

@@ -58,7 +58,7 @@ impl History {
 
     /// Reads lines that may be somebody else's, whose values still have to be understood. Where a
     /// header says that they are ours, they are read as by [`History::read`].
-    pub(super) fn read_raw(
+    pub(crate) fn read_raw(
         mut source: impl Read + Send,
         chunking: Chunking,
     ) -> Result<History, ReadError> {

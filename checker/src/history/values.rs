@@ -25,7 +25,7 @@ impl ValueId {
     /// JSON's `null`: the value of a register that was never written.
     pub const NULL: ValueId = ValueId(-1);
     /// No value at all; never handed out.
-    pub(super) const NONE: ValueId = ValueId(-3);
+    pub(crate) const NONE: ValueId = ValueId(-3);
 
     /// The id of an integer, if it fits 63 bits; larger ones are interned by their digits.
     #[inline]
@@ -62,17 +62,17 @@ impl ValueId {
     }
 
     /// Whether it is a list that stands in its own number.
-    pub(super) fn is_small_pair(self) -> bool {
+    pub(crate) fn is_small_pair(self) -> bool {
         self.small_pair().is_some()
     }
 
     /// Whether the number says by itself what the value is.
-    pub(super) fn is_by_itself(self) -> bool {
+    pub(crate) fn is_by_itself(self) -> bool {
         self.integer().is_some() || self == ValueId::NULL || self.is_small_pair()
     }
 
     /// The number behind the id, which only a [`ValueTable`] can tell.
-    pub(super) fn raw(self) -> i64 {
+    pub(crate) fn raw(self) -> i64 {
         self.0
     }
 
@@ -82,7 +82,7 @@ impl ValueId {
     }
 
     /// The place in its table, unless it is its own number.
-    pub(super) fn place(self) -> Option<usize> {
+    pub(crate) fn place(self) -> Option<usize> {
         (self.0 & 1 == 1 && self.0 > 0).then_some((self.0 >> 1) as usize)
     }
 }
@@ -105,9 +105,9 @@ pub struct ValueTable {
     /// Never iterated either.
     pairs: FxHashMap<(ValueId, ValueId), usize>,
     /// Stored here because the released `History` cannot gain a member.
-    pub(super) extra_fields: Option<Arc<ExtraFields>>,
+    pub(crate) extra_fields: Option<Arc<ExtraFields>>,
     /// Stored here for the same reason.
-    pub(super) annotations: Option<Arc<Annotations>>,
+    pub(crate) annotations: Option<Arc<Annotations>>,
 }
 
 impl fmt::Debug for ValueTable {
@@ -118,7 +118,7 @@ impl fmt::Debug for ValueTable {
 
 /// A value that is stored.
 #[derive(Debug, Clone)]
-pub(super) enum Entry {
+pub(crate) enum Entry {
     /// Canonical JSON.
     Text(Arc<str>),
     /// A list of two that is no small pair. Every `cas` has one as its argument, so it must cost no
@@ -128,11 +128,11 @@ pub(super) enum Entry {
 
 /// A value nested deeper than [`DEPTH_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct TooDeep;
+pub(crate) struct TooDeep;
 
 /// Deepest nesting of lists and maps: serde_json's own limit, so that whatever it reads we can
 /// compare without deep recursion.
-pub(super) const DEPTH_MAX: usize = 128;
+pub(crate) const DEPTH_MAX: usize = 128;
 
 impl ValueTable {
     /// The canonical JSON text of a value.
@@ -176,7 +176,7 @@ impl ValueTable {
     }
 
     /// The stored values, in the order of their places.
-    pub(super) fn entries(&self) -> &[Entry] {
+    pub(crate) fn entries(&self) -> &[Entry] {
         &self.entries
     }
 
@@ -191,7 +191,7 @@ impl ValueTable {
     }
 
     /// The id of the value with this JSON text, as it stands in the file.
-    pub(super) fn intern(&mut self, json: &str) -> Result<ValueId, TooDeep> {
+    pub(crate) fn intern(&mut self, json: &str) -> Result<ValueId, TooDeep> {
         self.intern_at(json, 0)
     }
 

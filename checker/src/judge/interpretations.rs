@@ -10,12 +10,12 @@ use super::linearizable::{Chosen, Judging};
 use super::{
     Judgement, Promised, Traces, judge_promised, judge_with, key_value, misfit, strangers,
 };
-use crate::history::History;
-use crate::history::formats::Order;
-use crate::history::formats::interpret::{
+use crate::formats::Order;
+use crate::formats::interpret::{
     Elements, Interpretation, Interpretations, Nulls, Unwritten, has_ranges, initial_flag,
     returned_elements, with_count, with_first_writes, with_initial,
 };
+use crate::history::History;
 use crate::history::operation::{Function, KeyId, Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::invariants::{Rule, gives_numbers, gives_older_number, may_be_foreign, most_held};

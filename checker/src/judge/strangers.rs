@@ -4,8 +4,8 @@
 use super::Judgement;
 use super::finding::RuleFinding;
 use crate::escape::visible;
+use crate::formats::{FieldNames, is_function};
 use crate::history::History;
-use crate::history::formats::{FieldNames, is_function};
 use crate::history::operation::{Function, Outcome};
 use crate::history::values::ValueId;
 use crate::verdict::Verdict;

@@ -6,8 +6,8 @@ use super::isolation::of_levels;
 use super::linearizable::Judging;
 use super::timeline::Timeline;
 use super::{Judgement, OPERATIONS_OF_ONE_STORE_MAX, Traces, with_all_rules};
+use crate::formats::{Order, Spellings, TransactionFile};
 use crate::history::History;
-use crate::history::formats::{Order, Spellings, TransactionFile};
 use crate::model::ModelChoice;
 use crate::transactions::{Level, Levels, Options, Times, Transactions};
 

@@ -5,8 +5,8 @@
 use super::account::vacuous;
 use super::finding::RuleFinding;
 use super::fruitless;
+use crate::formats::interpret::{has_ranges, has_read};
 use crate::history::History;
-use crate::history::formats::interpret::{has_ranges, has_read};
 use crate::history::operation::{Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::model::Value;

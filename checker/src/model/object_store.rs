@@ -9,9 +9,9 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 use super::{Call, Foreign, Kv, KvOp, Model, RegisterOp, Touches, Value};
+use crate::formats::interpret::REAL_NULL;
 use crate::history::History;
 use crate::history::annotations::KeyDetail;
-use crate::history::formats::interpret::REAL_NULL;
 use crate::history::operation::{MISMATCH, Operation, Outcome};
 use crate::history::values::ValueId;
 

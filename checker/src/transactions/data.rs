@@ -11,7 +11,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::interned::Texts;
 use super::open::script::Script;
 use super::times::sessions;
-use crate::history::formats::interpret::REAL_NULL;
+use crate::formats::interpret::REAL_NULL;
 pub use crate::history::operation::Outcome;
 
 /// The number of a key.

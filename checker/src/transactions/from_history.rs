@@ -1,12 +1,12 @@
-//! Transactions of a history that was read by [`formats`](crate::history::formats).
+//! Transactions of a history that was read by [`formats`](crate::formats).
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use serde_json::value::RawValue;
 
 use super::data::{Builder, Ended, Outcome, Refused, Seen, Transactions};
 use super::open;
+use crate::formats::interpret::{Part, is_answered_otherwise, steps};
 use crate::history::History;
-use crate::history::formats::interpret::{Part, is_answered_otherwise, steps};
 use crate::history::operation::Operation;
 use crate::history::values::ValueId;
 use crate::sorting::LightSort as _;

@@ -1,14 +1,14 @@
 //! What a file of transactions leaves open, as other transactions: whether the lines or the times
 //! say what came first, and whether a number between quotes is that number.
 //!
-//! [`interpret`](crate::history::formats::interpret) finds the same readings in a history.
+//! [`interpret`](crate::formats::interpret) finds the same readings in a history.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::data::{
     Builder, Ended, Key, Outcome, Packed, Refused, Seen, Step, Transaction, Transactions, Value,
 };
-use crate::history::formats::interpret::number_of;
+use crate::formats::interpret::number_of;
 use crate::sorting::LightSort as _;
 
 /// Reads that tell whether clients return what was written.

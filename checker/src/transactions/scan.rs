@@ -2,7 +2,7 @@
 //!
 //! It knows one shape: one operation each line, in EDN or in JSON, and nothing but transactions and
 //! what a nemesis says. At the first line of another shape it gives up, and the history is read by
-//! [`formats`](crate::history::formats), which knows everything and takes longer.
+//! [`formats`](crate::formats), which knows everything and takes longer.
 
 mod aside;
 mod clock;

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use squall_checker::formats::export::{ExportOptions, write_edn};
+use squall_checker::formats::{EdnValue, Format, Independent, ReadOptions, read};
 use squall_checker::history::History;
-use squall_checker::history::formats::export::{ExportOptions, write_edn};
-use squall_checker::history::formats::{EdnValue, Format, Independent, ReadOptions, read};
 use squall_checker::judge::{Traces, judge};
 use squall_checker::linearizability::general::{Answer, ModelChoice, check_model};
 use squall_checker::linearizability::{

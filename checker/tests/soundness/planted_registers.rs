@@ -6,8 +6,8 @@ use std::collections::HashSet;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use squall_checker::formats::{ReadOptions, read};
 use squall_checker::history::History;
-use squall_checker::history::formats::{ReadOptions, read};
 use squall_checker::linearizability::general::ModelChoice;
 use squall_checker::verdict::Verdict;
 

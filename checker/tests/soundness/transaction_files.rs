@@ -7,7 +7,7 @@ mod simulate;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use simulate::{Size, Store, Work, simulate};
-use squall_checker::history::formats::{self, ReadOptions};
+use squall_checker::formats::{self, ReadOptions};
 use squall_checker::judge::{
     Judgement, Judging, Traces, judge_interpretations_at, judge_transactions,
 };

@@ -5,10 +5,10 @@ use std::io::{BufWriter, ErrorKind, Write};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use squall_checker::formats::EdnValue;
+use squall_checker::formats::export::{ExportOptions, write_edn};
 use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
-use squall_checker::history::formats::EdnValue;
-use squall_checker::history::formats::export::{ExportOptions, write_edn};
 use squall_checker::history::operation::Operation;
 use squall_checker::history::parts::parts;
 

@@ -1,7 +1,7 @@
 //! What a history holds that no proof covers, so that `--verify` leaves its verdict open.
 
+use squall_checker::formats::Interpretations;
 use squall_checker::history::History;
-use squall_checker::history::formats::Interpretations;
 use squall_checker::history::operation::Function;
 use squall_checker::history::parts::parts;
 use squall_checker::judge::{Judging, Traces, judge_interpretations_at};

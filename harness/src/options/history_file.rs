@@ -7,11 +7,11 @@ use std::io;
 use std::path::Path;
 
 use anyhow::Result;
-use squall_checker::history::History;
-use squall_checker::history::formats::{
+use squall_checker::formats::{
     self, Chunking, EdnValue, FieldNames, Format, Independent, Interpretations, Order, ReadOptions,
     Spellings, TransactionFile,
 };
+use squall_checker::history::History;
 use squall_checker::model::ModelChoice;
 
 use self::source::{Bytes, Source};

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::history::formats::{EdnValue, Independent, ReadOptions, Spellings, understand};
+use crate::formats::{EdnValue, Independent, ReadOptions, Spellings, understand};
 use crate::judge::{Judgement, Judging, Traces, judge_interpretations};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 

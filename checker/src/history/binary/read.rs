@@ -21,10 +21,7 @@ use crate::parallel;
 /// # Errors
 /// If the source cannot be read, is cut or damaged, or is nothing that
 /// [`write_binary`](super::write_binary) writes.
-pub(in crate::history) fn read(
-    mut source: impl Read + Send,
-    threads: usize,
-) -> Result<History, ReadError> {
+pub(crate) fn read(mut source: impl Read + Send, threads: usize) -> Result<History, ReadError> {
     history(&mut source, threads).map_err(|kind| ReadError {
         line: 1,
         column: None,

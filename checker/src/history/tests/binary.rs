@@ -4,9 +4,9 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::chunking::{our_lines, told};
+use crate::formats::{Format, ReadOptions, detect, read, understand};
 use crate::history::History;
 use crate::history::binary::{self, write_binary};
-use crate::history::formats::{Format, ReadOptions, detect, read, understand};
 use crate::history::testing::rounds;
 use crate::judge::{Judging, Traces, judge_interpretations};
 use crate::linearizability::Options;

@@ -4,10 +4,10 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use crate::formats::operation_lines::Rows;
 use crate::history::History;
 use crate::history::chunks::{self, Chunking, LineReader};
 use crate::history::error::{ReadError, ReadErrorKind};
-use crate::history::formats::operation_lines::Rows;
 use crate::history::read::Reader;
 
 /// A reader that reads nothing by hand.

@@ -5,8 +5,8 @@ use rand_chacha::ChaCha8Rng;
 
 use super::brute::{Op, has_order};
 use super::verdict;
+use crate::formats::{ReadOptions, read};
 use crate::history::History;
-use crate::history::formats::{ReadOptions, read};
 use crate::history::testing::rounds;
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;

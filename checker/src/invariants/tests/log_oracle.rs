@@ -8,8 +8,8 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 
 use super::verdict;
+use crate::formats::{ReadOptions, read};
 use crate::history::History;
-use crate::history::formats::{ReadOptions, read};
 use crate::history::testing::rounds;
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;

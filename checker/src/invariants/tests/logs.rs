@@ -1,6 +1,6 @@
 //! Logs with offsets, one case for each thing that can go wrong.
 
-use crate::history::formats::{ReadOptions, read};
+use crate::formats::{ReadOptions, read};
 use crate::judge::{Traces, judge};
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;

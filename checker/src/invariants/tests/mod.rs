@@ -18,8 +18,8 @@ mod queues;
 mod records;
 mod sets;
 
+use crate::formats::{ReadOptions, read};
 use crate::history::History;
-use crate::history::formats::{ReadOptions, read};
 use crate::history::operation::Outcome;
 use crate::history::testing::{Written, of_written};
 use crate::judge::{Judgement, Judging, Traces, judge_with};

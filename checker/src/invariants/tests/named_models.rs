@@ -1,6 +1,6 @@
 //! Files of other tools that need no option but `--model`.
 
-use crate::history::formats::{FieldNames, ReadOptions, understand};
+use crate::formats::{FieldNames, ReadOptions, understand};
 use crate::judge::{Judging, Traces, judge_interpretations};
 use crate::linearizability::Options;
 use crate::model::ModelChoice;

@@ -1,7 +1,7 @@
 //! What the answers to steps and additions say, and what they leave open.
 
 use super::meaning::{edn, message};
-use crate::history::formats::{self, EdnValue, ReadOptions, understand};
+use crate::formats::{self, EdnValue, ReadOptions, understand};
 use crate::judge::{Judgement, Judging, Traces, judge_interpretations_at, judge_transactions};
 use crate::model::ModelChoice;
 use crate::transactions::{all_of, replay};

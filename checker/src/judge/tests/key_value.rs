@@ -1,7 +1,7 @@
 //! Fields and answers that change what an operation means: each is checked, asked about, or listed.
 
 use super::{check_file, check_file_with};
-use crate::history::formats::FieldNames;
+use crate::formats::FieldNames;
 use crate::judge::Judgement;
 use crate::model::ModelChoice;
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};

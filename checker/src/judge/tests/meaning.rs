@@ -1,7 +1,7 @@
 //! What the histories of others mean: each rule that recognises something, with histories in which
 //! it must and must not.
 
-use crate::history::formats::{EdnValue, Order, ReadOptions, understand};
+use crate::formats::{EdnValue, Order, ReadOptions, understand};
 use crate::judge::{Judgement, Judging, Traces, judge_interpretations, judge_interpretations_at};
 use crate::model::ModelChoice;
 use crate::verdict::Verdict::{self, Invalid, Unknown, Vacuous, Valid};

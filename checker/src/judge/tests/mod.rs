@@ -22,8 +22,8 @@ mod vacuity;
 mod wrapped;
 
 use super::{Judgement, Judging, Traces, judge, judge_interpretations_at};
+use crate::formats::{FieldNames, ReadOptions, understand};
 use crate::history::History;
-use crate::history::formats::{FieldNames, ReadOptions, understand};
 use crate::trace::NodeTraces;
 use crate::transactions::Level;
 use story::Story;

@@ -1,7 +1,7 @@
 //! Files whose fields have other names: what is asked can be typed, and no unknown name accuses a
 //! store that works.
 
-use crate::history::formats::{ReadOptions, understand};
+use crate::formats::{ReadOptions, understand};
 use crate::judge::{Judging, Traces, judge_interpretations};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 

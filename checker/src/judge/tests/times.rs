@@ -1,7 +1,7 @@
 //! What the times of other recorders prove, and what they do not.
 
 use super::answers::check;
-use crate::history::formats::{ReadOptions, understand};
+use crate::formats::{ReadOptions, understand};
 use crate::verdict::Verdict::{Invalid, Unknown, Valid};
 
 /// One line for each operation: client, function, value, and the fields for its times.

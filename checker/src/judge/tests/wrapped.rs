@@ -2,7 +2,7 @@
 //! the same answers are the store's.
 
 use super::meaning::{check, edn, judged, message};
-use crate::history::formats::{ReadOptions, Spellings, understand};
+use crate::formats::{ReadOptions, Spellings, understand};
 use crate::judge::{Judging, Traces, judge_interpretations};
 use crate::verdict::Verdict::{self, Invalid, Unknown, Valid};
 

@@ -3,8 +3,8 @@
 //! compares all of them with all orders of small histories.
 
 use super::simulate::{Fault, Flags, simulate, write};
+use crate::formats::{ReadOptions, read};
 use crate::history::History;
-use crate::history::formats::{ReadOptions, read};
 use crate::history::testing::rounds;
 use crate::history::values::ValueId;
 use crate::linearizability::ByKey;

@@ -2,8 +2,8 @@
 
 use insta::assert_snapshot;
 
+use crate::formats::{ReadOptions, read};
 use crate::history::History;
-use crate::history::formats::{ReadOptions, read};
 use crate::history::testing::of_notation;
 use crate::linearizability::{Witness, check, first_violation};
 use crate::verdict::Verdict;

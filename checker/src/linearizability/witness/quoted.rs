@@ -2,9 +2,9 @@
 
 use super::{SHOWN_CHARS_MAX, Witness, WitnessOperation};
 use crate::escape::visible;
+use crate::formats::edn_text;
 use crate::history::History;
 use crate::history::annotations::Annotations;
-use crate::history::formats::edn_text;
 use crate::history::operation::{Operation, Outcome};
 
 /// Most operations whose fields are quoted.

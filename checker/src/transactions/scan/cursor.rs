@@ -1,7 +1,7 @@
 //! A place in a line of JSON or EDN, and what may stand there.
 //!
 //! It knows the usual spelling of a transaction and nothing else. What it takes, the readers of
-//! [`formats`](crate::history::formats) take as well, and understand in the same way; a test damages
+//! [`formats`](crate::formats) take as well, and understand in the same way; a test damages
 //! files and compares them.
 
 use super::Value;

@@ -4,7 +4,7 @@ use super::simulated::simulate::{Size, Store, Work, simulate};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::history::formats::{self, ReadOptions};
+use crate::formats::{self, ReadOptions};
 use crate::transactions::data::Transactions;
 use crate::transactions::definition;
 use crate::transactions::facts::Facts;

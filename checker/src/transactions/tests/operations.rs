@@ -3,8 +3,8 @@
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use crate::formats::{EdnValue, ReadOptions, understand};
 use crate::history::History;
-use crate::history::formats::{EdnValue, ReadOptions, understand};
 use crate::history::operation::{Function, Operation, Outcome};
 use crate::judge::{Judgement, Judging, Traces, judge_interpretations_at};
 use crate::transactions::level::{Isolation, Level, Order};

@@ -1,6 +1,6 @@
 //! The `shows` phrases of released cluster files must keep matching the checker's messages.
 
-use squall_checker::history::formats::{ReadOptions, understand};
+use squall_checker::formats::{ReadOptions, understand};
 use squall_checker::judge::{Class, Judging, Traces, judge_interpretations};
 use squall_checker::verdict::Verdict;
 

@@ -5,7 +5,7 @@ mod cases;
 mod random;
 mod stopped;
 
-use crate::history::formats::{self, ReadOptions};
+use crate::formats::{self, ReadOptions};
 use crate::transactions::data::Transactions;
 use crate::transactions::from_history::of_history;
 

@@ -1,0 +1,316 @@
+//! Keys that stand in values: tuples `[key value]`, as Jepsen's independent workloads print them,
+//! and names of locks.
+//!
+//! The text cannot say whether a pair is a tuple: Jepsen's tuples print as vectors, and a
+//! compare-and-set takes a vector too (evidence: `jepsen.independent` recognises tuples by their
+//! class). A read that is invoked with `[key nil]` names its key beyond doubt, because a read has
+//! no value to give.
+
+use rustc_hash::FxHashMap;
+use serde_json::value::RawValue;
+
+use super::{at_line, transactions};
+use crate::formats::Format;
+use crate::formats::edn::json::form_of;
+use crate::formats::keys::name_of;
+use crate::history::History;
+use crate::history::error::{ReadError, ReadErrorKind};
+use crate::history::operation::{Function, KeyId, Operation, Outcome};
+use crate::history::values::ValueId;
+
+/// Whether the values of a history can be tuples.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tuples {
+    /// Some operation has none.
+    No,
+    /// A read names its key.
+    Yes,
+    /// Every operation has something that looks like one.
+    Likely,
+    /// Operations on locks have different names, which may be the locks' or the owners'.
+    Names,
+}
+
+impl Tuples {
+    pub(super) fn of(history: &History) -> Tuples {
+        let operations = &history.operations;
+        if operations.is_empty() || operations.iter().any(|operation| operation.key.is_some()) {
+            return Tuples::No;
+        }
+        // A read may also be invoked with its key alone, or with nothing; then others must tell.
+        let is_short = |operation: &Operation| {
+            let seen = operation.observed().filter(|_| operation.outcome == Outcome::Ok);
+            let names_key = |seen: ValueId| {
+                history.values.pair(seen).is_some_and(|(key, _)| can_be_a_key(history, key))
+            };
+            operation.f == Function::Read
+                && match operation.argument {
+                    ValueId::NULL => seen.is_none_or(names_key),
+                    argument => can_be_a_key(history, argument),
+                }
+        };
+        let is_one = |operation: &Operation| is_tuple(history, operation) || is_short(operation);
+        if operations.iter().all(is_one) && operations.iter().any(|operation| !is_short(operation))
+        {
+            let names_its_key = |operation: &Operation| {
+                let rest = history.values.pair(operation.argument).map(|(_, rest)| rest);
+                // Steps like `[:r 0 nil]` give no value either.
+                let has_steps = |rest| transactions::parts(&history.value(rest)).is_some();
+                match history.function(operation) {
+                    "read" => rest.is_some_and(|rest| is_nothing(history, rest) || has_steps(rest)),
+                    "txn" => rest.is_some_and(has_steps),
+                    _ => false,
+                }
+            };
+            if is_set_without_keys(history) {
+                return Tuples::No;
+            }
+            return if operations.iter().any(names_its_key) { Tuples::Yes } else { Tuples::Likely };
+        }
+        let first = operations[0].argument;
+        let all_named = operations.iter().all(|operation| {
+            is_of_lock(history, operation) && can_be_a_key(history, operation.argument)
+        });
+        if all_named && operations.iter().any(|operation| operation.argument != first) {
+            Tuples::Names
+        } else {
+            Tuples::No
+        }
+    }
+
+    /// Whether they are tuples; the likelier answer first.
+    pub(super) fn possible(self) -> &'static [bool] {
+        match self {
+            Tuples::No => &[false],
+            Tuples::Yes => &[true],
+            Tuples::Likely => &[true, false],
+            Tuples::Names => &[false, true],
+        }
+    }
+
+    /// What is said of the guess. Where nothing looks like a tuple, only EDN leaves a doubt: its
+    /// compare-and-sets may be one.
+    pub(super) fn note(self, format: Format) -> Option<String> {
+        let note = match self {
+            Tuples::Yes | Tuples::Likely => {
+                "assuming that values are `[key value]` tuples, so each key is checked \
+                 independently; pass `--independent no` if they are not"
+            }
+            Tuples::Names => {
+                "the values of `acquire` and `release` could be either lock names or lock owners"
+            }
+            Tuples::No if format == Format::Edn => {
+                "assuming that values are not `[key value]` tuples, so all operations act on one \
+                 object; pass `--independent yes` if they are tuples"
+            }
+            Tuples::No => return None,
+        };
+        Some(note.to_owned())
+    }
+}
+
+/// Whether this is a set whose reads all return a plain list, and none `[key list]`. Its values
+/// cannot be split then, whatever the reads were invoked with.
+fn is_set_without_keys(history: &History) -> bool {
+    let is_list = |value: ValueId| {
+        let json = history.value(value);
+        json.starts_with('[') || json.starts_with("{\"set\":")
+    };
+    let is_plain_list = |seen: ValueId| {
+        let is_tuple = |(key, rest)| can_be_a_key(history, key) && !can_be_a_key(history, rest);
+        is_list(seen) && !history.values.pair(seen).is_some_and(is_tuple)
+    };
+    let operations = || history.operations.iter();
+    let reads = operations().filter(|it| it.f == Function::Read && it.outcome == Outcome::Ok);
+    // A read that is invoked with its key alone may answer with the value alone.
+    let mut reads = reads.filter(|read| !can_be_a_key(history, read.argument)).peekable();
+    operations().all(|operation| matches!(history.function(operation), "add" | "read"))
+        && reads.peek().is_some()
+        && reads.all(|read| read.observed().is_some_and(is_plain_list))
+}
+
+fn is_of_lock(history: &History, operation: &Operation) -> bool {
+    matches!(history.function(operation), "acquire" | "release")
+}
+
+/// Null, or the `[nil nil]` of a value with a version.
+fn is_nothing(history: &History, value: ValueId) -> bool {
+    value == ValueId::NULL || history.values.pair(value) == Some((ValueId::NULL, ValueId::NULL))
+}
+
+/// Whether an operation is invoked with `[key value]`, or a compare-and-set with `[key [expected
+/// new]]` or `[key expected new]`.
+fn is_tuple(history: &History, operation: &Operation) -> bool {
+    match history.values.pair(operation.argument) {
+        Some((key, rest)) => {
+            can_be_a_key(history, key)
+                && (operation.f != Function::Cas || history.values.pair(rest).is_some())
+        }
+        None => operation.f == Function::Cas && triple(history, operation.argument).is_some(),
+    }
+}
+
+fn can_be_a_key(history: &History, value: ValueId) -> bool {
+    if value.integer().is_some() {
+        return true;
+    }
+    let text = history.value(value);
+    match text.as_bytes().first() {
+        Some(b'[') | None => false,
+        // What EDN has and JSON lacks stands as an object of one field.
+        Some(b'{') => [
+            "{\"char\":",
+            "{\"symbol\":",
+            "{\"string\":",
+            "{\"keyword\":",
+            "{\"ratio\":",
+            "{\"decimal\":",
+        ]
+        .iter()
+        .any(|kind| text.starts_with(kind)),
+        _ => text != "null",
+    }
+}
+
+/// The JSON texts of `[key expected new]`.
+fn triple(history: &History, value: ValueId) -> Option<[String; 3]> {
+    let text = history.value(value);
+    let items: [&RawValue; 3] = serde_json::from_str(&text).ok()?;
+    let [key, expected, new] = items.map(|item| item.get().to_owned());
+    (!key.starts_with(['[', 'n'])).then_some([key, expected, new])
+}
+
+/// Takes every value apart into the key it begins with and the rest.
+///
+/// # Errors
+/// With the line, if a value is not a tuple, or a completion names another key than its invocation.
+pub(super) fn split(history: &mut History, format: Format) -> Result<(), ReadError> {
+    let mut keys = Keys { format, known: FxHashMap::default() };
+    if history.operations.iter().any(|operation| operation.key.is_some()) {
+        let message = "the operations have a separate key field, so their values are not `[key value]` \
+             tuples; remove `--independent yes`";
+        return Err(at_line(1, ReadErrorKind::Meaning(message.into())));
+    }
+    for place in 0..history.operations.len() {
+        let mut operation = history.operations[place];
+        let no_tuple = |line: u64| {
+            let message = "the value is not a `[key value]` tuple; pass `--independent no` if the values in \
+                 this history are not tuples";
+            at_line(line, ReadErrorKind::Operation(message.into()))
+        };
+        let is_of_lock = is_of_lock(history, &operation);
+        let is_read = operation.f == Function::Read;
+        if is_read && operation.argument == ValueId::NULL {
+            // Its answer names the key; without one it says nothing.
+            let Some(observed) = operation.observed().filter(|_| operation.outcome == Outcome::Ok)
+            else {
+                continue;
+            };
+            let line = operation.complete_line().unwrap_or_default();
+            let (key, seen) =
+                apart(history, operation.f, observed).ok_or_else(|| no_tuple(line))?;
+            operation.key = Some(keys.id(history, key, line)?);
+            operation.observed = seen;
+            history.operations[place] = operation;
+            continue;
+        }
+        let (key, rest) = match apart(history, operation.f, operation.argument) {
+            Some(parts) => parts,
+            None if (is_of_lock || is_read) && can_be_a_key(history, operation.argument) => {
+                (operation.argument, if is_read { ValueId::NONE } else { ValueId::NULL })
+            }
+            None => return Err(no_tuple(operation.invoke_line())),
+        };
+        let id = keys.id(history, key, operation.invoke_line())?;
+        if operation.outcome == Outcome::Ok
+            && let Some(observed) = operation.observed()
+        {
+            operation.observed = match apart(history, operation.f, observed) {
+                Some((other, seen)) if other == key => seen,
+                Some((other, _)) => {
+                    let [found, expected] = [other, key].map(|key| history.value(key).into_owned());
+                    let kind = ReadErrorKind::OtherOperation {
+                        process: operation.process,
+                        field: "key",
+                        found,
+                        expected,
+                        invoke_line: operation.invoke_line(),
+                    };
+                    return Err(at_line(operation.complete_line().unwrap_or_default(), kind));
+                }
+                // Invoked with its key alone, it answers with the value alone.
+                None if is_read && rest == ValueId::NONE => observed,
+                None if is_read => {
+                    return Err(no_tuple(operation.complete_line().unwrap_or_default()));
+                }
+                // The lock's own name again.
+                None if observed == key => ValueId::NULL,
+                None => observed,
+            };
+        }
+        operation.key = Some(id);
+        operation.argument = if rest == ValueId::NONE { ValueId::NULL } else { rest };
+        history.operations[place] = operation;
+    }
+    Ok(())
+}
+
+fn apart(history: &mut History, f: Function, value: ValueId) -> Option<(ValueId, ValueId)> {
+    if let Some(pair) = history.values.pair(value) {
+        return Some(pair);
+    }
+    let parts = (f == Function::Cas).then(|| triple(history, value)).flatten()?;
+    let [key, expected, new] = parts.map(|part| history.values.intern(&part).ok());
+    Some((key?, history.values.pair_of(expected?, new?)))
+}
+
+/// The names of keys, each found out once.
+struct Keys {
+    format: Format,
+    known: FxHashMap<ValueId, KeyId>,
+}
+
+impl Keys {
+    fn id(&mut self, history: &mut History, key: ValueId, line: u64) -> Result<KeyId, ReadError> {
+        if let Some(&known) = self.known.get(&key) {
+            return Ok(known);
+        }
+        let json = history.value(key).into_owned();
+        let name = match self.format {
+            Format::Edn | Format::PorcupineKv | Format::JepsenLog => name_of(&form_of(&json)),
+            _ => serde_json::from_str(&json).unwrap_or(json),
+        };
+        let too_many = || {
+            let (what, limit) = ("keys", u64::from(u32::MAX));
+            at_line(line, ReadErrorKind::TooMany { what, limit })
+        };
+        let id = KeyId::new(history.keys.intern(&name)).ok_or_else(too_many)?;
+        self.known.insert(key, id);
+        Ok(id)
+    }
+}
+
+/// Takes the versions away where values are `[version value]`, as the tests of etcd write them:
+/// every read is invoked with `[nil nil]`, and there is one. Whether there were any.
+pub(super) fn take_versions_away(history: &mut History) -> bool {
+    let mut reads =
+        history.operations.iter().filter(|operation| operation.f == Function::Read).peekable();
+    let nothing = (ValueId::NULL, ValueId::NULL);
+    if reads.peek().is_none()
+        || !reads.all(|read| history.values.pair(read.argument) == Some(nothing))
+    {
+        return false;
+    }
+    for place in 0..history.operations.len() {
+        let without = |value: ValueId| history.values.pair(value).map_or(value, |(_, value)| value);
+        let mut operation = history.operations[place];
+        operation.argument = without(operation.argument);
+        if operation.outcome == Outcome::Ok
+            && let Some(observed) = operation.observed()
+        {
+            operation.observed = without(observed);
+        }
+        history.operations[place] = operation;
+    }
+    true
+}

@@ -1,0 +1,210 @@
+//! Whether a key existed, as reads and deletes report it: 404, `NoSuchKey`, `found: false`, and what a
+//! delete returned.
+
+use rustc_hash::FxHashSet;
+
+use super::{Pass, SHOWN_CHARS_MAX, answer_term};
+use crate::escape::visible;
+use crate::formats::interpret::is_acknowledgement;
+use crate::formats::records::name_of;
+use crate::history::operation::{Function, KeyId, Operation, Outcome};
+use crate::history::values::ValueId;
+use crate::history::vocabulary::Term;
+use crate::model::Value;
+
+/// The name by which `--fields` refers to whatever field holds the result of a delete.
+const RESULT: &str = "result";
+
+/// How the results of deletes are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DeleteResults {
+    /// They say only that the delete was done.
+    Acknowledgements,
+    /// True or 1 if the key existed.
+    Flags,
+    /// The value that was removed.
+    OldValues,
+}
+
+impl Pass<'_> {
+    /// A read or a delete that found no key is a read of nothing.
+    pub(super) fn apply_absence(&mut self) {
+        let written = self.written_values();
+        for index in 0..self.history.operations.len() {
+            let mut operation = self.history.operations[index];
+            let is_read = matches!(self.history.function(&operation), "read" | "get");
+            if !(is_read || self.is_delete(&operation)) {
+                continue;
+            }
+            // A range or a list of keys is absent in another sense.
+            if self.covers_several_keys(&operation) {
+                continue;
+            }
+            if self.found_nothing(&operation, &written)
+                && self.complete(&mut operation, Outcome::Ok)
+            {
+                let origin = if is_read {
+                    "a read that found no key"
+                } else {
+                    "a `delete` that found no key"
+                };
+                self.history.annotations_mut().keep_origin(&operation, origin);
+                operation.f = if is_read { operation.f } else { Function::Read };
+                (operation.argument, operation.observed) = (ValueId::NULL, self.absent());
+                operation.error_kind = None;
+                self.history.operations[index] = operation;
+            }
+        }
+    }
+
+    fn found_nothing(
+        &mut self,
+        operation: &Operation,
+        written: &FxHashSet<(Option<KeyId>, ValueId)>,
+    ) -> bool {
+        if let Some((Term::Absent, word)) = self.answer(operation) {
+            // `fail` says that the operation did not happen, and its error says what it saw.
+            if operation.outcome == Outcome::Fail && !self.is_given(&word) {
+                self.ask(format!("absent={word}"), format!("fail={word}"));
+            }
+            return true;
+        }
+        let found = self.take(operation, Term::Found).map(|field| field.json);
+        if operation.outcome != Outcome::Ok {
+            return false;
+        }
+        // Some clients return the status in place of the value.
+        let result = operation.observed().filter(|it| !written.contains(&(operation.key, *it)));
+        let text = result.map(|result| self.history.value(result)).unwrap_or_default();
+        let is_status = text.starts_with('"')
+            && matches!(answer_term(&name_of(&text), self.context.given), Some((Term::Absent, _)));
+        is_status || matches!(found, Some("false" | "0"))
+    }
+
+    /// A delete that says whether the key existed has observed that.
+    pub(super) fn apply_delete_results(&mut self) {
+        let is_done = |operation: &Operation| {
+            operation.outcome == Outcome::Ok
+                && self.is_delete(operation)
+                && !self.covers_several_keys(operation)
+        };
+        let operations = self.history.operations.iter().enumerate();
+        let deletes: Vec<usize> = operations.filter(|(_, it)| is_done(it)).map(|it| it.0).collect();
+        if deletes.is_empty() || !self.is_key_value {
+            return;
+        }
+        let results: Vec<(usize, Option<ValueId>)> =
+            deletes.iter().map(|&index| (index, self.delete_result(index))).collect();
+        let reading = self.read_delete_results(&results);
+        for (index, result) in results {
+            let mut operation = self.history.operations[index];
+            let text = result.map(|result| self.history.value(result).into_owned());
+            let is_found = self.fields.get(&operation, Term::Found).is_some_and(|it| it.is_set());
+            let absent = self.absent();
+            if let Some(text) = text.as_ref().filter(|_| reading != DeleteResults::Acknowledgements)
+            {
+                let origin = format!("a `delete` that returned {}", visible(text, SHOWN_CHARS_MAX));
+                self.history.annotations_mut().keep_origin(&operation, origin);
+            }
+            match (reading, text.as_deref(), result) {
+                // It is the condition that failed, and `conditions` reads that.
+                (_, Some("false" | "0"), _) if self.has_condition(&operation) => {
+                    operation.observed = result.unwrap_or(operation.observed);
+                }
+                (DeleteResults::Flags, Some("false" | "0"), _)
+                | (DeleteResults::OldValues, None, _) => {
+                    (operation.f, operation.observed) = (Function::Read, absent);
+                }
+                (DeleteResults::OldValues, _, Some(old)) => {
+                    operation.f = Function::Cas;
+                    operation.argument = self.history.values.pair_of(old, absent);
+                    operation.observed = operation.argument;
+                    self.history.annotations_mut().has_conditions = true;
+                }
+                _ if is_found || (reading == DeleteResults::Flags && result.is_some()) => {
+                    self.history
+                        .annotations_mut()
+                        .detail_mut(&operation, RESULT)
+                        .requires_presence = true;
+                }
+                _ => {}
+            }
+            self.history.operations[index] = operation;
+        }
+    }
+
+    /// What a delete returned, unless that is nothing, a plain `"OK"` or an echo of the request.
+    fn delete_result(&mut self, index: usize) -> Option<ValueId> {
+        let operation = self.history.operations[index];
+        let field = self.take(&operation, Term::Deleted).filter(|field| field.json != "null");
+        if let Some(field) = field {
+            return self.history.values.intern(field.json).ok();
+        }
+        let result =
+            operation.observed().filter(|it| ![ValueId::NULL, operation.argument].contains(it))?;
+        let text = self.history.value(result).into_owned();
+        if text.starts_with('{') {
+            let members: serde_json::Map<String, serde_json::Value> =
+                serde_json::from_str(&text).ok()?;
+            let says_it =
+                |name: &str| matches!(Term::from_field(name), Some(Term::Deleted | Term::Found));
+            if let Some((_, flag)) = members.iter().find(|(name, _)| says_it(name)) {
+                return self.history.values.intern(&flag.to_string()).ok();
+            }
+        }
+        (text == "true" || !(is_acknowledgement(&text) || text == "\"\"")).then_some(result)
+    }
+
+    fn read_delete_results(&self, results: &[(usize, Option<ValueId>)]) -> DeleteResults {
+        let history = &*self.history;
+        let results: Vec<(&Operation, ValueId)> = results
+            .iter()
+            .filter_map(|&(index, it)| Some((&history.operations[index], it?)))
+            .collect();
+        if results.is_empty() || self.context.given.name_of(Term::Ack).is_some() {
+            return DeleteResults::Acknowledgements;
+        }
+        let all =
+            |texts: &[&str]| results.iter().all(|(_, it)| texts.contains(&&*history.value(*it)));
+        let is_named = self.context.given.name_of(Term::Deleted).is_some()
+            || self.fields.get(results[0].0, Term::Deleted).is_some();
+        let written = self.written_values();
+        let are_written = results.iter().all(|(it, value)| written.contains(&(it.key, *value)));
+        let is_scalar =
+            |(_, it): &(&Operation, ValueId)| !history.value(*it).starts_with(['{', '[']);
+        let (reading, is_certain) = if all(&["true", "false", "0", "1"]) {
+            // A store that answers every request with the same `true`, 1 or 0 only acknowledges.
+            let first = results[0].1;
+            let acknowledges = |operation: &Operation| {
+                operation.f == Function::Write
+                    && operation.argument != first
+                    && operation.observed() == Some(first)
+            };
+            let is_constant = results.iter().all(|(_, result)| *result == first);
+            let is_refusal = Value::of(history, first).integer() == Some(0);
+            let is_doubtful =
+                is_constant && (is_refusal || history.operations.iter().any(acknowledges));
+            (DeleteResults::Flags, !is_doubtful)
+        } else if are_written || results.iter().all(is_scalar) {
+            // Small integers may be revisions that happen to equal values.
+            let is_number = results.iter().any(|(_, result)| result.integer().is_some());
+            (DeleteResults::OldValues, are_written && !is_number)
+        } else {
+            return DeleteResults::Acknowledgements;
+        };
+        if !(is_certain || is_named) {
+            self.ask(format!("deleted={RESULT}"), format!("ack={RESULT}"));
+        }
+        reading
+    }
+
+    /// Every value that some operation tried to write, with its key.
+    pub(super) fn written_values(&self) -> FxHashSet<(Option<KeyId>, ValueId)> {
+        let written = |operation: &Operation| match operation.f {
+            Function::Write => Some((operation.key, operation.argument)),
+            Function::Cas => Some((operation.key, self.history.values.pair(operation.argument)?.1)),
+            _ => None,
+        };
+        self.history.operations.iter().filter_map(written).collect()
+    }
+}

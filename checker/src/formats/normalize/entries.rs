@@ -1,0 +1,102 @@
+//! The keys and values of an operation on several keys, in the shapes that clients give them.
+
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
+
+use super::Pass;
+use super::ranges::Access;
+use crate::formats::edn::json::form_of;
+use crate::formats::records::name_of;
+use crate::formats::{Format, keys};
+use crate::history::extra_fields::object_fields;
+use crate::history::operation::{Operation, Outcome};
+use crate::history::vocabulary::same_name;
+
+/// Keys with their values as JSON text.
+pub(super) type Entries = Vec<(String, String)>;
+
+/// The items of a JSON list.
+pub(super) fn items(json: &str) -> Option<Vec<&str>> {
+    let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
+    Some(items.into_iter().map(RawValue::get).collect())
+}
+
+impl Pass<'_> {
+    /// The name of the key with this JSON text, as the reader of the file gives it.
+    pub(super) fn key_name(&self, json: &str) -> String {
+        match self.context.format {
+            Format::Edn | Format::PorcupineKv if !self.context.open.has_translated_functions => {
+                keys::name_of(&form_of(json))
+            }
+            _ => name_of(json),
+        }
+    }
+
+    /// The keys that an operation names, with the values that it read or wrote; `None` if its values
+    /// have no known shape.
+    pub(super) fn entries(&self, operation: &Operation) -> Option<Entries> {
+        let access = self.access(operation).filter(|_| self.is_key_value)?;
+        let is_unanswered = access == Access::Read && operation.outcome != Outcome::Ok;
+        let value = if access == Access::Read { operation.observed } else { operation.argument };
+        let (value, argument) = (self.history.value(value), self.history.value(operation.argument));
+        if self.range_field(operation).is_some() {
+            let has_no_entries = is_unanswered || access == Access::Delete || value == "null";
+            return if has_no_entries { Some(Vec::new()) } else { self.pairs(&value) };
+        }
+        let Some(keys) = self
+            .key_list(operation)
+            .map(|field| field.json)
+            .or_else(|| (access != Access::Write && operation.key.is_none()).then_some(&*argument))
+        else {
+            return self.pairs(&value).filter(|_| access == Access::Write);
+        };
+        let keys = items(keys)?.into_iter().map(|key| self.key_name(key));
+        if is_unanswered || access == Access::Delete {
+            return Some(keys.map(|key| (key, "null".to_owned())).collect());
+        }
+        if value.starts_with('{') {
+            let found: BTreeMap<String, String> = self.pairs(&value)?.into_iter().collect();
+            let entry =
+                |key: String| (key.clone(), found.get(&key).map_or("null", |it| it).to_owned());
+            return Some(keys.map(entry).collect());
+        }
+        let values = items(&value).filter(|values| values.len() == keys.len())?;
+        Some(keys.zip(values.into_iter().map(str::to_owned)).collect())
+    }
+
+    /// The entries of `{"a": 1}`, `[["a", 1]]` or `[{"key": "a", "value": 1}]`.
+    fn pairs(&self, json: &str) -> Option<Entries> {
+        if json.starts_with('{') {
+            let members = object_fields(json.as_bytes()).ok()?;
+            return match &members[..] {
+                // A map of EDN whose keys are not names.
+                [(name, pairs)] if name.as_str() == "map" => self.pairs(pairs.get()),
+                _ => {
+                    let key =
+                        |name: &str| self.key_name(&serde_json::Value::from(name).to_string());
+                    Some(
+                        members
+                            .iter()
+                            .map(|(name, it)| (key(name.as_str()), it.get().into()))
+                            .collect(),
+                    )
+                }
+            };
+        }
+        let entry = |item: &str| {
+            if let Some(&[key, value]) = items(item).as_deref() {
+                return Some((self.key_name(key), value.to_owned()));
+            }
+            let members = object_fields(item.as_bytes()).ok()?;
+            let member = |wanted: &str| {
+                members
+                    .iter()
+                    .find(|(name, _)| same_name(name.as_str(), wanted))
+                    .map(|it| it.1.get())
+            };
+            Some((self.key_name(member("key")?), member("value")?.to_owned()))
+        };
+        items(json)?.into_iter().map(entry).collect()
+    }
+}

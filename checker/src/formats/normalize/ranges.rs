@@ -1,0 +1,287 @@
+//! Operations on a range of keys or on a list of keys.
+//!
+//! Each becomes a transaction, so it must take effect at one moment. A range stands for every key in it
+//! that the history names anywhere: a scan has read nothing from those that it did not return.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+
+use super::entries::{Entries, items};
+use super::{Field, Fields, Pass, SHOWN_CHARS_MAX, step};
+use crate::escape::visible;
+use crate::formats::FieldNames;
+use crate::history::History;
+use crate::history::error::{ReadError, ReadErrorKind};
+use crate::history::operation::{Operation, Outcome};
+use crate::history::vocabulary::{Term, same_name};
+
+/// Most steps of all these transactions together: about a gigabyte of memory.
+const STEPS_MAX: usize = 20_000_000;
+
+/// What an operation does to each of its keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    Write,
+    Delete,
+}
+
+/// Functions that act on several keys by their name.
+const BATCHES: [(Access, &[&str]); 3] = [
+    (Access::Read, &["scan", "range", "list", "get_range", "mget", "multi_get", "batch_get"]),
+    (Access::Write, &["mset", "mput", "multi_put", "batch_put"]),
+    (Access::Delete, &["delete_range", "multi_delete", "batch_delete"]),
+];
+
+fn batch_access(name: &str) -> Option<Access> {
+    let is_it = |names: &[&str]| names.iter().any(|known| same_name(known, name));
+    BATCHES.into_iter().find(|(_, names)| is_it(names)).map(|(access, _)| access)
+}
+
+/// Whether a function acts on several keys by its name.
+pub(super) fn is_batch(name: &str) -> bool {
+    batch_access(name).is_some()
+}
+
+/// Whether a function reads several keys by its name.
+pub(in crate::formats) fn is_batch_read(name: &str) -> bool {
+    batch_access(name) == Some(Access::Read)
+}
+
+/// Whether some field or function of a file may speak of several keys.
+pub(super) fn may_occur(history: &History, fields: &Fields, given: &FieldNames) -> bool {
+    fields.has_any(&[Term::RangeEnd, Term::RangeLast, Term::Prefix, Term::Keys])
+        || fields.table.names().any(|name| given.is_key(name))
+        || history.functions.iter().any(is_batch)
+}
+
+/// The keys of a range.
+struct KeyRange {
+    start: String,
+    prefix: Option<String>,
+    /// The bound, and whether it belongs to the range.
+    end: Option<(String, bool)>,
+    /// Whether keys are compared as integers, not byte by byte.
+    is_numeric: bool,
+}
+
+impl KeyRange {
+    fn compare(&self, one: &str, other: &str) -> Ordering {
+        match (one.parse::<i128>(), other.parse::<i128>()) {
+            (Ok(one), Ok(other)) if self.is_numeric => one.cmp(&other),
+            _ => one.cmp(other),
+        }
+    }
+
+    fn contains(&self, key: &str) -> bool {
+        let is_before_end = |(end, is_included): &(String, bool)| {
+            self.compare(key, end).is_lt() || (*is_included && key == end)
+        };
+        self.compare(&self.start, key).is_le()
+            && self.prefix.as_ref().is_none_or(|prefix| key.starts_with(prefix))
+            && self.end.as_ref().is_none_or(is_before_end)
+    }
+}
+
+impl<'a> Pass<'a> {
+    pub(super) fn access(&self, operation: &Operation) -> Option<Access> {
+        match self.history.function(operation) {
+            "read" => Some(Access::Read),
+            "write" => Some(Access::Write),
+            "delete" => Some(Access::Delete),
+            other => batch_access(other),
+        }
+    }
+
+    pub(super) fn range_field(&self, operation: &Operation) -> Option<(Term, Field<'a>)> {
+        let is_bound = |field: &Field<'_>| !matches!(field.json, "null" | "false" | "\"\"");
+        let field = |term| Some((term, self.fields.get(operation, term).filter(is_bound)?));
+        let is_write = self.access(operation) == Some(Access::Write);
+        let terms = [Term::RangeEnd, Term::RangeLast, Term::Prefix];
+        terms.into_iter().find_map(field).filter(|_| !is_write)
+    }
+
+    /// The field that lists the keys of an operation, unless that list is the name of one key.
+    pub(super) fn key_list(&self, operation: &Operation) -> Option<Field<'a>> {
+        let given = self.context.given;
+        let mut fields = self.fields.table.of_operation(operation);
+        let (name, json) = fields.find(|(name, json)| {
+            let term = self.fields.terms.get(*name);
+            json.starts_with('[')
+                && (term == Some(&Term::Keys) || term.is_none() && given.is_key(name))
+        })?;
+        let is_certain =
+            self.fields.terms.contains_key(name) || is_batch(self.history.function(operation));
+        (is_certain || self.lists_may_be_several_keys).then_some(Field { name, json })
+    }
+
+    /// Whether every read and write with a list as its key has one value for each item.
+    pub(super) fn do_key_lists_match_values(&self) -> bool {
+        let matches = |operation: &Operation| {
+            let mut fields = self.fields.table.of_operation(operation);
+            let is_list = |(name, json): &(&str, &str)| {
+                json.starts_with('[') && self.context.given.is_key(name)
+            };
+            let Some((_, keys)) = fields.find(is_list) else { return true };
+            let value = match (self.access(operation), operation.outcome) {
+                (Some(Access::Write), _) => operation.argument,
+                (Some(Access::Read), Outcome::Ok) => operation.observed,
+                _ => return true,
+            };
+            let values = self.history.value(value);
+            items(&values).map(|values| values.len()) == items(keys).map(|keys| keys.len())
+        };
+        self.history.operations.iter().all(matches)
+    }
+
+    pub(super) fn covers_several_keys(&self, operation: &Operation) -> bool {
+        self.may_have_ranges
+            && (is_batch(self.history.function(operation))
+                || self.range_field(operation).is_some()
+                || self.key_list(operation).is_some())
+    }
+
+    pub(super) fn apply_ranges(&mut self) -> Result<(), ReadError> {
+        if !self.may_have_ranges {
+            return Ok(());
+        }
+        let (mut ranges, mut single_keys) = (Vec::new(), BTreeSet::new());
+        for (index, operation) in self.history.operations.iter().enumerate() {
+            if self.covers_several_keys(operation) {
+                ranges.push(index);
+            } else {
+                single_keys.extend(operation.key);
+            }
+        }
+        let single_keys =
+            single_keys.into_iter().filter_map(|key| self.history.keys.get(key.index()));
+        let single_keys: BTreeSet<String> = single_keys.map(str::to_owned).collect();
+        self.ask_whether_lists_are_keys(&ranges, &single_keys);
+        let entries: Vec<Option<Entries>> =
+            ranges.iter().map(|&index| self.entries(&self.history.operations[index])).collect();
+        let mut all_keys = single_keys;
+        all_keys.extend(entries.iter().flatten().flatten().map(|(key, _)| key.clone()));
+        let mut n_steps = 0;
+        for (index, entries) in ranges.into_iter().zip(entries) {
+            let mut operation = self.history.operations[index];
+            let range = self.range_field(&operation);
+            let field = range.or_else(|| Some((Term::Keys, self.key_list(&operation)?)));
+            let (Some(access), Some(mut entries)) = (self.access(&operation), entries) else {
+                field.into_iter().for_each(|(term, it)| self.leave_unchecked(&operation, it, term));
+                continue;
+            };
+            if let Some((term, field)) = range {
+                let range = self.range(&operation, term, field, &all_keys);
+                self.add_missing_keys(&operation, &range, &all_keys, &mut entries);
+            }
+            n_steps += entries.len();
+            if n_steps > STEPS_MAX {
+                let kind =
+                    ReadErrorKind::TooMany { what: "keys in ranges", limit: STEPS_MAX as u64 };
+                let line = operation.invoke_line();
+                return Err(ReadError { line, column: None, operation: None, kind });
+            }
+            let name =
+                field.map_or(self.history.function(&operation), |(_, it)| it.name).to_owned();
+            self.mark_applied(&name);
+            self.history.annotations_mut().multi_key_field.get_or_insert(name);
+            let origin =
+                format!("a `{}`", visible(self.history.function(&operation), SHOWN_CHARS_MAX));
+            self.history.annotations_mut().keep_origin(&operation, origin);
+            self.keep_count(&operation, access);
+            let f = if access == Access::Read { "r" } else { "w" };
+            let seen: Vec<String> =
+                entries.iter().map(|(key, value)| step(f, key, value)).collect();
+            let unread = entries.iter().map(|(key, _)| step(f, key, "null"));
+            let asked = if access == Access::Read { unread.collect() } else { seen.clone() };
+            self.make_transaction(&mut operation, &asked, &seen)?;
+            self.history.operations[index] = operation;
+        }
+        Ok(())
+    }
+
+    /// `["users", 7]` may be one key. It is two if one of them is also a key by itself.
+    fn ask_whether_lists_are_keys(&self, ranges: &[usize], single_keys: &BTreeSet<String>) {
+        let operations = ranges.iter().map(|&index| &self.history.operations[index]);
+        let operations = operations.filter(|operation| !is_batch(self.history.function(operation)));
+        let lists = operations.filter_map(|operation| self.key_list(operation));
+        let lists: Vec<Field<'_>> =
+            lists.filter(|it| !self.fields.terms.contains_key(it.name)).collect();
+        let mut keys = lists.iter().flat_map(|list| items(list.json)).flatten();
+        if !keys.any(|key| single_keys.contains(&self.key_name(key)))
+            && let Some(Field { name, .. }) = lists.first()
+        {
+            self.ask(format!("keys={name}"), format!("one_key={name}"));
+        }
+    }
+
+    /// How many keys a delete removed is an observation that a transaction cannot hold.
+    fn keep_count(&mut self, operation: &Operation, access: Access) {
+        let result = operation.observed().filter(|result| result.integer().is_some());
+        let field = self.fields.get(operation, Term::Deleted).filter(|it| it.json != "null");
+        let count =
+            field.and_then(|it| it.json.parse().ok()).or(result.and_then(|it| it.integer()));
+        if let Some(count) = count.filter(|_| access == Access::Delete)
+            && self.context.given.name_of(Term::Ack).is_none()
+            && operation.outcome == Outcome::Ok
+        {
+            let name = field.map_or("result", |field| field.name);
+            self.mark_applied(name);
+            self.history.annotations_mut().detail_mut(operation, name).n_removed = Some(count);
+        }
+    }
+
+    fn range(
+        &mut self,
+        operation: &Operation,
+        term: Term,
+        field: Field<'_>,
+        all_keys: &BTreeSet<String>,
+    ) -> KeyRange {
+        let start = self.take(operation, Term::RangeStart).filter(|start| start.json != "null");
+        let key = self.history.key(operation).unwrap_or_default().to_owned();
+        let start = start.map_or(key, |start| self.key_name(start.json));
+        let bound = self.key_name(field.json);
+        // Only etcd's name says whether the bound belongs to the range.
+        let is_certain = same_name(field.name, "range_end") || self.is_given(field.name);
+        if term == Term::RangeEnd && !is_certain && all_keys.contains(&bound) {
+            self.ask(format!("range_end={}", field.name), format!("range_last={}", field.name));
+        }
+        let prefix = self.take(operation, Term::Prefix).filter(|prefix| prefix.is_set());
+        let prefix =
+            prefix.map(|it| if it.json == "true" { start.clone() } else { self.key_name(it.json) });
+        KeyRange {
+            is_numeric: field.json.parse::<i128>().is_ok(),
+            // To etcd a zero byte is no bound.
+            end: (term != Term::Prefix && bound != "\0")
+                .then_some((bound, term == Term::RangeLast)),
+            start,
+            prefix,
+        }
+    }
+
+    /// Adds the keys of a range that an operation did not return. A read that reached its limit covers
+    /// only the keys between those that it returned, since it may have run in either direction.
+    fn add_missing_keys(
+        &mut self,
+        operation: &Operation,
+        range: &KeyRange,
+        all_keys: &BTreeSet<String>,
+        entries: &mut Entries,
+    ) {
+        let limit = self.take(operation, Term::Limit).and_then(|it| it.json.parse::<usize>().ok());
+        let is_cut = limit.is_some_and(|limit| limit > 0 && entries.len() >= limit);
+        let returned: BTreeSet<String> = entries.iter().map(|(key, _)| key.clone()).collect();
+        let is_ascending =
+            entries.len() > 1 && entries.is_sorted_by(|a, b| range.compare(&a.0, &b.0).is_lt());
+        let is_covered = |key: &str| {
+            let has = |order: Ordering| returned.iter().any(|it| range.compare(it, key) == order);
+            !is_cut || (has(Ordering::Greater) && (is_ascending || has(Ordering::Less)))
+        };
+        // A key outside the range cannot have been returned, whatever it holds.
+        let outside = returned.iter().filter(|key| !range.contains(key));
+        let missing = all_keys.iter().filter(|key| range.contains(key) && !returned.contains(*key));
+        let missing = missing.filter(|key| is_covered(key));
+        entries.extend(missing.chain(outside).map(|key| (key.clone(), "null".to_owned())));
+    }
+}

@@ -1,0 +1,345 @@
+//! Files with one whole operation per line, as `histgen` and benchmarks write them.
+//!
+//! `{"proc":3,"f":"read","key":"17","arg":null,"res":42,"inv":1000,"ret":2500}`: `arg` is what a
+//! write writes and the pair `[expected, new]` of a `cas`; `res` is what a read saw and whether a
+//! `cas` did it; `"ret":null` is an unknown outcome. Times are nanoseconds. Lines should be ordered
+//! by `inv`; those that are not are read all the same.
+//!
+//! A line costs about as much as its bytes: [`row`] reads the spelling above by hand, and only a
+//! line spelled otherwise (white space, another order of fields, values that are no small integers)
+//! is given to serde.
+
+mod processes;
+mod row;
+
+use std::io::Read;
+use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
+use serde_json::value::RawValue;
+
+use self::processes::Processes;
+use self::row::{Row, SlowRow};
+use crate::escape::visible;
+use crate::history::chunks::{self, Chunking, LineReader};
+use crate::history::error::{ReadError, ReadErrorKind};
+use crate::history::extra_fields::other_fields;
+use crate::history::line::Actor;
+use crate::history::operation::{Function, KeyId, NEVER_NS, Operation, Outcome, SmallId, UNSAID};
+use crate::history::pairing::{self, NAMED_FIRST, TIME_NS_MAX};
+use crate::history::read::LINE_BYTES_MAX;
+use crate::history::values::{DEPTH_MAX, TooDeep, ValueId};
+use crate::history::vocabulary::reports_absence;
+use crate::history::{CutLine, History};
+
+/// Longest message about a line in characters: it may quote the line.
+const ERROR_CHARS_MAX: usize = 200;
+
+/// The fields of a line.
+pub(super) const ROW_FIELDS: [&str; 7] = ["proc", "f", "key", "arg", "res", "inv", "ret"];
+
+/// Functions that do something with a value.
+const WITH_ARGUMENT: [&str; 6] = ["write", "put", "append", "add", "enqueue", "remove"];
+
+/// Functions that see something.
+const WITH_RESULT: [&str; 3] = ["read", "get", "dequeue"];
+
+/// Reads a whole file.
+///
+/// # Errors
+/// With the line, if the source cannot be read, if a line is no operation, or if a process does two
+/// things at a time.
+pub(super) fn read(source: impl Read + Send, chunking: Chunking) -> Result<History, ReadError> {
+    let mut rows = Rows::default();
+    chunks::read(source, &mut rows, chunking)?;
+    rows.finish()
+}
+
+#[derive(Default)]
+pub(crate) struct Rows {
+    history: History,
+    processes: Processes,
+    refused: Option<SmallId>,
+    last_key: Option<KeyId>,
+    /// Names of processes, by their numbers from [`NAMED_FIRST`] on.
+    names: Vec<Arc<str>>,
+    by_name: FxHashMap<Box<str>, u64>,
+}
+
+impl LineReader for Rows {
+    type Row = Row;
+
+    const LINE_BYTES_USUAL: usize = 90;
+
+    fn parse(piece: &[u8], begin: usize) -> Option<(Row, usize)> {
+        Row::parse(piece, begin)
+    }
+
+    fn take_rows(&mut self, piece: &[u8], rows: &[Row]) -> Result<(), ReadError> {
+        for row in rows {
+            self.history.lines += 1;
+            self.take_row(piece, row)?;
+        }
+        Ok(())
+    }
+
+    fn take_line(&mut self, line: &[u8]) -> Result<(), ReadError> {
+        self.history.lines += 1;
+        if line.len() > LINE_BYTES_MAX {
+            return Err(self.error(ReadErrorKind::LineTooLong { limit: LINE_BYTES_MAX }));
+        }
+        let text = line.trim_ascii();
+        if text.is_empty() {
+            return Ok(());
+        }
+        if !text.starts_with(b"{") {
+            // serde would also take a list for the fields in order.
+            return Err(self.error(ReadErrorKind::Row("expected a JSON object".into())));
+        }
+        let number = self.history.lines;
+        let is_feed = self.history.feeds.take(text, number);
+        if is_feed.map_err(|error| self.error(ReadErrorKind::Row(error.to_string())))? {
+            return Ok(());
+        }
+        match serde_json::from_slice::<SlowRow<'_>>(text) {
+            Ok(mut row) => {
+                self.keep_extra_fields(text, &mut row);
+                self.take_slow_row(&row)
+            }
+            Err(error) if error.is_eof() && line.last() != Some(&b'\n') => {
+                self.history.cut_line =
+                    Some(CutLine { line: self.history.lines, bytes: line.len() });
+                Ok(())
+            }
+            Err(error) => {
+                let indent = line.len() - line.trim_ascii_start().len();
+                let message = error.to_string();
+                let reason =
+                    message.rsplit_once(" at line ").map_or(message.as_str(), |(reason, _)| reason);
+                Err(ReadError {
+                    column: (error.column() > 0).then(|| error.column() + indent),
+                    ..self.error(ReadErrorKind::Row(visible(reason, ERROR_CHARS_MAX)))
+                })
+            }
+        }
+    }
+
+    fn error_at_next(&self, kind: ReadErrorKind) -> ReadError {
+        ReadError { line: self.history.lines + 1, ..self.error(kind) }
+    }
+}
+
+impl Rows {
+    /// Takes up an operation that another format has on this line.
+    pub(super) fn take_at(&mut self, line: u64, text: &[u8]) -> Result<(), ReadError> {
+        self.history.lines = line - 1;
+        self.take_line(text)
+    }
+
+    fn take_row(&mut self, piece: &[u8], row: &Row) -> Result<(), ReadError> {
+        let key = row.key.of(piece);
+        let last = self.last_key.and_then(|last| self.history.keys.get(last.index()));
+        if last.map(str::as_bytes) != Some(key) {
+            self.last_key = self.key(row.key.text(piece))?;
+        }
+        let line = u32::try_from(self.history.lines).map_err(|_| self.error(TOO_MANY_LINES))?;
+        let mut operation = row.operation;
+        operation.key = self.last_key;
+        operation.invoke_line = line;
+        operation.complete_line = if operation.returned_ns == NEVER_NS { 0 } else { line };
+        if operation.f == Function::Cas {
+            operation.argument =
+                self.history.values.pair_of(operation.argument, operation.observed);
+            operation.observed =
+                if operation.outcome == Outcome::Ok { operation.argument } else { ValueId::NONE };
+            if operation.outcome == Outcome::Fail {
+                operation.error_kind = Some(self.refused());
+            }
+        }
+        self.add(operation)
+    }
+
+    /// Stores the other fields of a line. A line that reports an absent key needs no result.
+    fn keep_extra_fields(&mut self, text: &[u8], row: &mut SlowRow<'_>) {
+        let optional = [row.key.is_some(), row.arg.is_some(), row.res.is_some()];
+        let n_known = 4 + optional.into_iter().filter(|is_present| *is_present).count();
+        for (name, value) in other_fields(text, &ROW_FIELDS, n_known) {
+            if row.res.is_none() && reports_absence(name.as_str(), value.get()) {
+                row.res = Some(RawValue::NULL);
+            }
+            let number = self.history.lines;
+            self.history.extra_fields_mut().push(number, name.as_str(), value.get());
+        }
+    }
+
+    fn take_slow_row(&mut self, row: &SlowRow<'_>) -> Result<(), ReadError> {
+        let f = pairing::function(&mut self.history, row.f.as_str())
+            .map_err(|kind| self.error(kind))?;
+        let key = match &row.key {
+            Some(key) => self.key(key.as_str())?,
+            None => None,
+        };
+        self.refuse_omitted(row)?;
+        let mut value = |json: Option<&RawValue>| match json.map(RawValue::get) {
+            None | Some("null") => Ok(ValueId::NULL),
+            Some(json) => self.history.values.intern(json),
+        };
+        // Whether a `cas` was done is no value of the register.
+        let res = row.res.filter(|_| f != Function::Cas);
+        let values = value(row.arg).and_then(|argument| Ok((argument, value(res)?)));
+        let (argument, result) = values
+            .map_err(|TooDeep| self.error(ReadErrorKind::ValueTooDeep { limit: DEPTH_MAX }))?;
+        let cas_done = match row.res.map(|res| res.get()) {
+            Some("true") => Some(true),
+            Some("false") => Some(false),
+            _ => None,
+        };
+        let process = self.process(&row.process, row.returned_ns.is_none());
+        self.push(process, f, key, argument, (result, cas_done), (row.invoked_ns, row.returned_ns))
+    }
+
+    /// The number of a process that may have a name. What has an unknown outcome may go on beside
+    /// all that its client does later, so it gets one of its own.
+    fn process(&mut self, process: &Actor<'_>, is_unknown: bool) -> u64 {
+        let name = match process {
+            Actor::Client(process) => return *process,
+            Actor::Named(name) => name.as_ref(),
+        };
+        if let Some(&known) = self.by_name.get(name).filter(|_| !is_unknown) {
+            return known;
+        }
+        let process = NAMED_FIRST + self.names.len() as u64;
+        self.names.push(name.into());
+        if !is_unknown {
+            self.by_name.insert(name.into(), process);
+        }
+        process
+    }
+
+    /// Go's `omitempty` leaves out a 0, an empty text and `false`. What is missing may be any of
+    /// them, or null.
+    fn refuse_omitted(&self, row: &SlowRow<'_>) -> Result<(), ReadError> {
+        let f = row.f.as_str();
+        let missing = if row.arg.is_none() && WITH_ARGUMENT.contains(&f) {
+            "arg"
+        } else if row.res.is_none() && row.returned_ns.is_some() && WITH_RESULT.contains(&f) {
+            "res"
+        } else {
+            return Ok(());
+        };
+        let f = if WITH_RESULT.contains(&f) { "returned but " } else { "" };
+        Err(self.error(ReadErrorKind::Row(format!(
+            "`{}` {f}has no `{missing}` field; write `null` if there is no value (Go's \
+             `omitempty` also drops a 0)",
+            row.f.as_str()
+        ))))
+    }
+
+    fn push(
+        &mut self,
+        process: u64,
+        f: Function,
+        key: Option<KeyId>,
+        argument: ValueId,
+        (result, cas_done): (ValueId, Option<bool>),
+        (invoked_ns, returned_ns): (u64, Option<u64>),
+    ) -> Result<(), ReadError> {
+        let line = u32::try_from(self.history.lines).map_err(|_| self.error(TOO_MANY_LINES))?;
+        let mut operation = Operation {
+            process,
+            invoked_ns,
+            returned_ns: returned_ns.unwrap_or(NEVER_NS),
+            // Of a read it may name the key.
+            argument,
+            observed: ValueId::NONE,
+            key,
+            invoke_line: line,
+            complete_line: if returned_ns.is_some() { line } else { 0 },
+            f,
+            node: None,
+            error_kind: None,
+            outcome: if returned_ns.is_some() { Outcome::Ok } else { Outcome::Unknown },
+        };
+        let latest_ns = returned_ns.unwrap_or(invoked_ns);
+        if latest_ns.max(invoked_ns) > TIME_NS_MAX {
+            return Err(
+                self.error(ReadErrorKind::TimeTooLarge { time_ns: latest_ns.max(invoked_ns) })
+            );
+        }
+        if latest_ns < invoked_ns {
+            return Err(self.error(ReadErrorKind::CompletedBeforeInvoked {
+                process,
+                completed_ns: latest_ns,
+                invoked_ns,
+                invoke_line: self.history.lines,
+            }));
+        }
+        if f == Function::Cas {
+            self.complete_cas(&mut operation, cas_done)?;
+        } else if returned_ns.is_some() {
+            operation.observed = if f == Function::Write { argument } else { result };
+        }
+        self.add(operation)
+    }
+
+    fn add(&mut self, operation: Operation) -> Result<(), ReadError> {
+        self.processes.take(&self.history, &operation).map_err(|kind| self.error(kind))?;
+        self.history.operations.push(operation);
+        Ok(())
+    }
+
+    /// A compare-and-set that returned says whether it was done.
+    fn complete_cas(
+        &mut self,
+        operation: &mut Operation,
+        done: Option<bool>,
+    ) -> Result<(), ReadError> {
+        match (operation.outcome, done) {
+            (Outcome::Unknown, _) => {}
+            (_, Some(true)) => operation.observed = operation.argument,
+            (_, Some(false)) => {
+                operation.outcome = Outcome::Fail;
+                operation.error_kind = Some(self.refused());
+            }
+            (_, None) => {
+                return Err(self.error(ReadErrorKind::Row(
+                    "a completed `cas` must have `true` or `false` in `res`".into(),
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn key(&mut self, name: &str) -> Result<Option<KeyId>, ReadError> {
+        KeyId::new(self.history.keys.intern(name)).map(Some).ok_or_else(|| {
+            self.error(ReadErrorKind::TooMany { what: "keys", limit: u64::from(u32::MAX) })
+        })
+    }
+
+    /// The kind of error of a `cas` that was not done: it may have compared, or have been refused
+    /// for another reason.
+    fn refused(&mut self) -> SmallId {
+        let kinds = &mut self.history.error_kinds;
+        *self.refused.get_or_insert_with(|| {
+            SmallId::new(kinds.intern(UNSAID))
+                .expect("it is the only kind of error these files have")
+        })
+    }
+
+    pub(crate) fn finish(mut self) -> Result<History, ReadError> {
+        self.processes
+            .finish(&self.history)
+            .map_err(|(line, kind)| ReadError { line, ..self.error(kind) })?;
+        self.history.operations.shrink_to_fit();
+        pairing::number_names(&mut self.history, self.names);
+        Ok(self.history)
+    }
+
+    /// An error of the line that was just taken.
+    fn error(&self, kind: ReadErrorKind) -> ReadError {
+        ReadError { line: self.history.lines, column: None, operation: None, kind }
+    }
+}
+
+const TOO_MANY_LINES: ReadErrorKind =
+    ReadErrorKind::TooMany { what: "lines", limit: u32::MAX as u64 };

@@ -1,0 +1,97 @@
+//! The words with which a header says what a store promises. One that is not known would silently
+//! change the verdict, so it is an error.
+
+use serde_json::{Map, Value};
+
+use crate::escape::visible;
+use crate::feeds::{FEEDS, promises};
+use crate::history::error::{ReadError, ReadErrorKind};
+use crate::history::mark::{Header, PROMISES};
+use crate::history::parts::parts;
+use crate::transactions::Level;
+
+/// Longest word in a message, in characters.
+const WORD_CHARS_MAX: usize = 60;
+
+/// # Errors
+/// With the first word that is not known.
+pub(super) fn check(header: &Header) -> Result<(), ReadError> {
+    let of_parts = parts(header).unwrap_or_default();
+    let mut all = std::iter::once(&header.extra).chain(of_parts.iter().map(|part| &part.says));
+    let Some(message) = unknown_of_feeds(header).or_else(|| all.find_map(unknown_level)) else {
+        return Ok(());
+    };
+    Err(ReadError { line: 1, column: None, operation: None, kind: ReadErrorKind::Meaning(message) })
+}
+
+fn unknown_of_feeds(header: &Header) -> Option<String> {
+    let mut words = promises::words(header).into_iter();
+    let word = words.find(|word| !promises::WORDS.contains(&word.as_str()))?;
+    Some(format!(
+        "the header field `{FEEDS}` has the unknown value `{}`; in this field, type `{}`, or one \
+         or more of `{}` separated by spaces",
+        visible(&word, WORD_CHARS_MAX),
+        promises::WORDS[0],
+        promises::WORDS[1..].join("`, `")
+    ))
+}
+
+fn unknown_level(fields: &Map<String, Value>) -> Option<String> {
+    let word = match fields.get(PROMISES)? {
+        Value::Null => return None,
+        Value::String(word) => word.clone(),
+        other => other.to_string(),
+    };
+    let error = word.parse::<Level>().err()?;
+    let remedy = match promises::WORDS.contains(&word.as_str()) {
+        true => format!(
+            "to declare this change feed guarantee, type `\"{FEEDS}\":\"{word}\"` in the header \
+             instead"
+        ),
+        false => "if the history has no transactions, type `linearizable` instead".to_owned(),
+    };
+    Some(format!("invalid header field `{PROMISES}`: {error}; {remedy}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::formats::{ReadOptions, read};
+
+    fn error(fields: &str) -> Option<String> {
+        let text = format!(
+            r#"{{"squall_history":1,{fields}}}
+{{"time":1,"type":"invoke","process":0,"f":"read","value":null}}
+{{"time":2,"type":"ok","process":0,"f":"read","value":null}}
+"#
+        );
+        read(text.as_bytes(), &ReadOptions::default()).err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn an_unknown_word_is_an_error_that_names_it() {
+        for (fields, word) in [
+            (r#""feeds":"per-key at_least_once""#, "`at_least_once`"),
+            (r#""feeds":["coalesced","ordered"],"nodes":["n1"]"#, "`ordered`"),
+            (r#""feeds":true"#, "`true`"),
+            (r#""promises":"snapshots""#, "`snapshots`"),
+            (r#""promises":"at-least-once""#, r#"`"feeds":"at-least-once"`"#),
+            (r#""promises":{"feed":"per-key"}"#, "per-key"),
+            (r#""parts":[{"workload":"bank","seats":[[0,1]],"promises":"sii"}]"#, "`sii`"),
+        ] {
+            assert!(error(fields).is_some_and(|error| error.contains(word)), "{:?}", error(fields));
+        }
+    }
+
+    #[test]
+    fn every_word_that_a_run_writes_is_known() {
+        let levels = ["ser", "si", "rr", "rc", "pl-2", "causal", "prefix", "ra", "pl-1"];
+        let levels =
+            levels.iter().flat_map(|it| ["", "session-", "strong-"].map(|of| format!("{of}{it}")));
+        for level in levels.chain(["linearizable".into(), "transitive".into()]) {
+            assert_eq!(error(&format!(r#""promises":"{level}""#)), None);
+        }
+        for words in ["", "exactly-once", "at-least-once coalesced per-key", "per-key, coalesced"] {
+            assert_eq!(error(&format!(r#""feeds":"{words}""#)), None);
+        }
+    }
+}

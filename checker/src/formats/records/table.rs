@@ -1,0 +1,212 @@
+//! Tables: columns between commas, tabs, semicolons, bars or spaces, under a line of names.
+
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::record::Record;
+use super::roles::Role;
+use super::words::Meaning;
+use crate::formats::text::whole;
+
+/// How a table is written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::formats) struct Table {
+    separator: char,
+    /// The names of its columns; their numbers where the table has none.
+    pub(super) names: Vec<String>,
+    /// The line of the names; 0 if there is none.
+    header: u64,
+}
+
+/// Fewest columns of a history.
+const COLUMNS_MIN: usize = 3;
+
+/// How many lines may stand above a table.
+const TITLES_MAX: usize = 20;
+
+impl Table {
+    /// The table that a file begins with. Without names of a history it is one only if the user
+    /// gives them, or if a column says what operations do.
+    pub(super) fn of(head: &str, is_named: bool) -> Option<Table> {
+        ['\t', ',', ';', '|', ' '].into_iter().find_map(|separator| {
+            let rows = (1_u64..).zip(head.lines()).filter(|(_, line)| !is_left_out(line));
+            let rows: Vec<(u64, Vec<String>)> =
+                rows.take(TITLES_MAX).map(|(line, text)| (line, cells(text, separator))).collect();
+            let known = |names: &[String]| {
+                names.iter().filter(|name| Role::of_field(name).is_some()).count()
+            };
+            let has_rows = |two: &[(u64, Vec<String>)]| {
+                two[0].1.len() >= COLUMNS_MIN && two[0].1.len() == two[1].1.len()
+            };
+            // Titles may stand above the names, with as many separators.
+            if let Some(two) = rows.windows(2).find(|two| has_rows(two) && known(&two[0].1) >= 2) {
+                let (line, names) = two[0].clone();
+                return Some(Table { separator, names, header: line });
+            }
+            let (line, names) = &rows.windows(2).find(|two| has_rows(two))?[0];
+            let is_name = |name: &String| name.parse::<f64>().is_err() && !is_function(name);
+            let is_header = names.iter().all(is_name);
+            let numbers = (1..=names.len()).map(|number| number.to_string());
+            let (names, header) =
+                if is_header { (names.clone(), *line) } else { (numbers.collect(), line - 1) };
+            let is_table = match separator {
+                ' ' => !is_header && has_functions(&rows),
+                _ => is_named || has_functions(&rows),
+            };
+            is_table.then_some(Table { separator, names, header })
+        })
+    }
+
+    /// The row of a line; `None` if it is a title, the header, a rule or blank.
+    ///
+    /// # Errors
+    /// If it has more or fewer cells than there are columns.
+    pub(super) fn row(&self, text: &str, line: u64) -> Result<Option<Record>, String> {
+        if line <= self.header || is_left_out(text) {
+            return Ok(None);
+        }
+        let cells = cells(text, self.separator);
+        if cells.iter().all(String::is_empty) || cells == self.names {
+            return Ok(None);
+        }
+        if cells.len() != self.names.len() {
+            return Err(format!(
+                "the row has {} cells, but the table has {} columns",
+                cells.len(),
+                self.names.len()
+            ));
+        }
+        // An empty cell says nothing, and neither does a column without a name.
+        let fields = self.names.iter().zip(&cells).filter(|(name, _)| !name.is_empty());
+        let fields = fields.filter_map(|(name, cell)| Some((name.clone(), json_of(cell)?)));
+        Ok(Some(Record { line, fields: fields.collect() }))
+    }
+}
+
+/// Whether a cell is the name of a function alone.
+fn is_function(cell: &str) -> bool {
+    matches!(Meaning::of(cell), Meaning::Is(_))
+}
+
+/// Whether all rows are of one length, and a column of them says what operations do.
+fn has_functions(rows: &[(u64, Vec<String>)]) -> bool {
+    // The first one may be a header.
+    let rows = || rows.iter().skip(1).map(|(_, cells)| cells);
+    let length = rows().next().map_or(0, Vec::len);
+    // EDN behind something else is not a table.
+    let is_form = |cell: &String| cell.contains('{') || cell.starts_with(':');
+    rows().all(|cells| cells.len() == length && !cells.iter().any(is_form))
+        && (0..length).any(|column| rows().all(|cells| is_function(&cells[column])))
+}
+
+/// Blank lines, comments and the rules between rows.
+fn is_left_out(line: &str) -> bool {
+    let line = line.trim();
+    line.is_empty()
+        || line.starts_with('#')
+        || line.starts_with("```")
+        || line.chars().all(|c| "-+|=: ".contains(c))
+}
+
+/// The cells of a row. A cell in quotes may hold the separator, and two quotes for one.
+fn cells(row: &str, separator: char) -> Vec<String> {
+    if separator == ' ' {
+        return row.split_whitespace().map(str::to_owned).collect();
+    }
+    let row = match separator {
+        '|' => row.trim().trim_start_matches('|').trim_end_matches('|'),
+        _ => row.trim_end_matches(['\r', '\n']),
+    };
+    let mut cells = vec![String::new()];
+    let mut in_quotes = false;
+    let mut characters = row.chars().peekable();
+    while let Some(character) = characters.next() {
+        let Some(cell) = cells.last_mut() else { break };
+        match character {
+            '"' if in_quotes && characters.peek() == Some(&'"') => {
+                characters.next();
+                cell.push('"');
+            }
+            '"' if in_quotes || cell.trim().is_empty() => {
+                in_quotes = !in_quotes;
+                cell.truncate(if in_quotes { 0 } else { cell.len() });
+            }
+            other if other == separator && !in_quotes => cells.push(String::new()),
+            other => cell.push(other),
+        }
+    }
+    cells.into_iter().map(|cell| cell.trim().to_owned()).collect()
+}
+
+/// A cell as JSON: all cells are text, and what looks like a number is one. `None` if it is empty,
+/// or holds what spreadsheets write where there is nothing.
+pub(super) fn json_of(cell: &str) -> Option<String> {
+    match cell {
+        "" | "NaN" | "nan" | "n/a" | "N/A" | "NA" | "#N/A" => return None,
+        "null" | "NULL" | "nil" | "None" => return Some("null".to_owned()),
+        "true" | "True" | "TRUE" => return Some("true".to_owned()),
+        "false" | "False" | "FALSE" => return Some("false".to_owned()),
+        _ if cell.starts_with('#') && cell.ends_with(['!', '?']) => return None,
+        _ => {}
+    }
+    if let Some(integer) = whole(cell.as_bytes()) {
+        return Some(integer);
+    }
+    let may_be_json =
+        cell.starts_with(|first: char| "[{-".contains(first) || first.is_ascii_digit());
+    if may_be_json && serde_json::from_str::<&RawValue>(cell).is_ok() {
+        return Some(cell.to_owned());
+    }
+    Some(Value::from(cell).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rows(text: &str) -> Vec<String> {
+        let table = Table::of(text, false).unwrap_or_else(|| panic!("{text}"));
+        let rows =
+            (1..).zip(text.lines()).filter_map(|(line, text)| table.row(text, line).unwrap());
+        let row = |record: Record| {
+            record.fields.into_iter().map(|(name, value)| format!("{name}:{value}")).collect()
+        };
+        rows.map(row).map(|row: Vec<String>| row.join(" ")).collect()
+    }
+
+    #[test]
+    fn a_table_is_the_same_between_any_separators() {
+        let text = "client,op,value,start,end\na,write,1,10,20\nb,read,,30,40\n";
+        let expected = [
+            r#"client:"a" op:"write" value:1 start:10 end:20"#,
+            r#"client:"b" op:"read" start:30 end:40"#,
+        ];
+        assert_eq!(rows(text), expected);
+        for separator in ["\t", ";", "|", " | "] {
+            assert_eq!(rows(&text.replace(',', separator)), expected, "{separator}");
+        }
+        assert_eq!(rows(&format!("Run of Monday\n\n# staging\n{text}\n\n")), expected);
+        assert_eq!(rows(&format!("Report,,,,\n,,,,\n{text}Total,,,,\n"))[..2], expected);
+        assert_eq!(
+            rows(&text.replace("end\n", "end\n---,---,---,---,---\n").replace("---,", "---|")),
+            expected
+        );
+        let quoted = "client,op,value,start,end\n\"a\",\"write\",\"1\",10.0,20.0\n";
+        assert_eq!(rows(quoted), expected[..1]);
+        assert_eq!(
+            rows("op,key,value\nwrite,\"a,\"\"b\",001\n"),
+            [r#"op:"write" key:"a,\"b" value:"001""#]
+        );
+    }
+
+    #[test]
+    fn a_table_without_names_of_a_history_is_one_only_if_the_user_says_so() {
+        for text in ["city,people,area\nBern,1,2\n", "1,2,3\n4,5,6\n", "a b\n", "x,y\n1,2\n"] {
+            assert_eq!(Table::of(text, false), None, "{text}");
+        }
+        let table = Table::of("a,write,1\nb,write,2\n", true).unwrap();
+        assert_eq!(table.names, ["1", "2", "3"]);
+        let table = Table::of("client,op,value\na,read,1\n", false).unwrap();
+        assert!(table.row("a,read", 3).unwrap_err().contains("2 cells"));
+    }
+}

@@ -1,0 +1,129 @@
+//! Files as editors, shells and compressors leave them: gzip, byte order marks, UTF-16.
+
+use std::io::Write;
+
+use flate2::write::GzEncoder;
+use flate2::{Compression, GzBuilder};
+
+use super::{import, told};
+use crate::formats::{Format, Import, ReadOptions, read};
+use crate::history::binary::write_binary;
+
+const LINES: &str = "{\"time\":1,\"type\":\"invoke\",\"process\":0,\"f\":\"write\",\"key\":\"Zürich 😀\",\"value\":1}
+{\"time\":2,\"type\":\"ok\",\"process\":0,\"f\":\"write\",\"key\":\"Zürich 😀\",\"value\":1}\n";
+
+const EDN: &str = "{:process 0, :type :invoke, :f :write, :value \"é😀\"}\n{:process 0, :type :ok, :f :write, :value \"é😀\"}\n";
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(bytes).unwrap();
+    encoder.finish().unwrap()
+}
+
+#[test]
+#[ignore = "unpacks 80 MB"]
+fn gzip_that_expands_without_end_is_refused() {
+    let endless = |begin: &str, filler: &str| {
+        let filler = gzip(filler.repeat((1 << 20) / filler.len()).as_bytes());
+        [gzip(begin.as_bytes()), filler.repeat(4_000)].concat()
+    };
+    let blank = endless(LINES, &format!("{:63}\n", ""));
+    let empty = GzBuilder::new().extra([0; 60_000]).write(Vec::new(), Compression::default());
+    let empty_archives = gzip(&empty.finish().unwrap()).repeat(4_000);
+    for bytes in [blank, endless(EDN, "; a comment\n"), empty_archives] {
+        let error = read(&bytes[..], &ReadOptions::default()).map(drop).unwrap_err().to_string();
+        assert!(error.contains("expands to more than"), "{error}");
+    }
+}
+
+fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    text.encode_utf16().flat_map(bytes).collect()
+}
+
+fn read_bytes(bytes: &[u8]) -> Import {
+    read(bytes, &ReadOptions::default()).unwrap_or_else(|error| panic!("{error}"))
+}
+
+#[test]
+fn every_encoding_is_the_same_history() {
+    for text in [LINES, EDN] {
+        let plain = import(text);
+        let marked = format!("\u{feff}{text}");
+        for (name, bytes) in [
+            ("mark", marked.clone().into_bytes()),
+            ("carriage returns alone", text.replace('\n', "\r").into_bytes()),
+            ("a fence of Markdown", format!("```\n{text}```\n").into_bytes()),
+            ("UTF-16, low byte first", utf16(&marked, u16::to_le_bytes)),
+            ("UTF-16, high byte first", utf16(&marked, u16::to_be_bytes)),
+            ("UTF-16 without a mark", utf16(text, u16::to_le_bytes)),
+            ("UTF-16 without a mark, high byte first", utf16(text, u16::to_be_bytes)),
+        ] {
+            for bytes in [bytes.clone(), gzip(&bytes), gzip(&gzip(&bytes))] {
+                let import = read_bytes(&bytes);
+                assert_eq!((import.format, told(&import)), (plain.format, told(&plain)), "{name}");
+                assert!((0..=2).contains(&(import.history.lines - plain.history.lines)), "{name}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_gzip_file_may_have_several_members() {
+    let (first, second) = LINES.split_at(LINES.find('\n').unwrap() + 10);
+    let bytes = [gzip(first.as_bytes()), gzip(second.as_bytes())].concat();
+    assert_eq!(told(&read_bytes(&bytes)), told(&import(LINES)));
+}
+
+#[test]
+fn a_long_text_in_utf16_keeps_every_character() {
+    // Pairs of surrogates end at every place of a buffer.
+    let line = LINES.lines().next().unwrap();
+    for shift in 0..2 {
+        let value = format!("{}{}", "a".repeat(shift), "😀".repeat(100_000));
+        let text = line.replace(":1}", &format!(":\"{value}\"}}"));
+        let import = read_bytes(&utf16(&text, u16::to_le_bytes));
+        let history = import.history;
+        assert_eq!(history.value(history.operations[0].argument), format!("\"{value}\""));
+    }
+}
+
+#[test]
+fn a_gzip_file_that_is_cut_is_read_as_far_as_it_goes() {
+    let many: String = (0..2_000)
+        .map(|time| {
+            format!(
+                "{{\"time\":{time},\"type\":\"invoke\",\"process\":{time},\"f\":\"write\",\"value\":{}}}\n",
+                time * 7919 % 10_007
+            )
+        })
+        .collect();
+    let packed = gzip(many.as_bytes());
+    let import = read_bytes(&packed[..packed.len() / 2]);
+    let count = import.history.operations.len();
+    assert!((100..2_000).contains(&count), "{count}");
+    assert_eq!(import.notes, ["the gzip file is truncated"]);
+    // A damaged one is not a cut one.
+    let mut damaged = packed.clone();
+    let end = damaged.len();
+    damaged[end - 6] ^= 1;
+    let error = read(&damaged[..], &ReadOptions::default()).unwrap_err().to_string();
+    assert!(error.contains("the gzip file is corrupt"), "{error}");
+}
+
+#[test]
+fn a_binary_history_is_not_taken_for_a_text() {
+    let history = import(LINES).history;
+    let mut bytes = Vec::new();
+    write_binary(&history, &mut bytes).unwrap();
+    for bytes in [bytes.clone(), gzip(&bytes)] {
+        assert_eq!(read_bytes(&bytes).format, Format::Binary);
+    }
+}
+
+#[test]
+fn too_many_layers_of_gzip_are_rejected_with_the_limit() {
+    let four = (0..4).fold(LINES.as_bytes().to_vec(), |bytes, _| gzip(&bytes));
+    assert_eq!(told(&read_bytes(&four)), told(&import(LINES)));
+    let error = read(&gzip(&four)[..], &ReadOptions::default()).map(drop).unwrap_err();
+    assert!(error.to_string().contains("more than 4 nested layers"), "{error}");
+}

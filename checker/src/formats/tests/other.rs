@@ -1,0 +1,178 @@
+//! Porcupine's test data: log lines of Jepsen's etcd tests, and key-value operations.
+
+use insta::assert_snapshot;
+
+use super::{import, refused, told};
+use crate::formats::{Format, detect};
+
+#[test]
+fn a_jepsen_log_is_read_line_by_line() {
+    let import = import(
+        "a line of the log's own
+INFO  jepsen.util - 0\t:invoke\t:read\tnil
+INFO  jepsen.util - 1\t:invoke\t:cas\t[3 0]
+INFO  jepsen.util - :nemesis\t:info\t:start\tnil
+INFO  jepsen.util - 0\t:ok\t:read\tnil
+INFO  jepsen.util - 1\t:fail\t:cas\t[3 0]
+INFO  jepsen.util - 0\t:invoke\t:read\tnil
+INFO  jepsen.util - 1\t:invoke\t:cas\t[3 0]
+INFO  jepsen.util - 0\t:fail\t:read\t:timed-out
+INFO  jepsen.util - 1\t:info\t:cas\t:timed-out
+INFO  jepsen.util - Everything set up
+INFO  jepsen.util - 6\t:invoke\t:write\t4
+",
+    );
+    assert_eq!(
+        (import.format, import.history.lines, import.history.marks.len()),
+        (Format::JepsenLog, 12, 1)
+    );
+    assert_snapshot!(told(&import).join("\n"), @r"
+    0 read - null null Ok
+    1 cas - [3,0] - Fail
+    0 read - null - Fail
+    1 cas - [3,0] - Unknown
+    6 write - 4 - Unknown
+    ");
+    let kinds: Vec<_> = import
+        .history
+        .operations
+        .iter()
+        .map(|operation| import.history.error_kind(operation))
+        .collect();
+    assert_eq!(kinds, [None, Some("mismatch"), Some("timed-out"), Some("timed-out"), None]);
+}
+
+const TODAY: &str = "0\t:invoke\t:write\t[9 1]
+0\t:ok\t:write\t[9 1]
+:nemesis\t:info\t:start\tnil
+1\t:invoke\t:cas\t[9 [1 2]]
+1\t:fail\t:cas\t[9 [1 2]]\t:connection-refused
+2\t:invoke\t:read\t[9 nil]
+2\t:info\t:read\t[9 nil]\tjava.net.SocketTimeoutException: Read timed out
+3\t:invoke\t:read\t[9 nil]
+3\t:ok\t:read\t[9 14]
+";
+
+#[test]
+fn everything_that_jepsen_writes_today_is_the_same_history() {
+    let expected = [
+        "0 write 9 1 1 Ok",
+        "1 cas 9 [1,2] - Fail",
+        "2 read 9 null - Unknown",
+        "3 read 9 null 14 Ok",
+    ];
+    let each =
+        |before: &str| TODAY.lines().map(|line| format!("{before}{line}\n")).collect::<String>();
+    for text in [
+        TODAY.to_owned(),
+        TODAY.replace("timed out\n", "timed out\n at Socket.java:7\n\tat Main\n"),
+        format!(
+            "INFO\t[main] jepsen.core: Running test\n{}Everything looks good!\n",
+            each("INFO\t[jepsen worker 0] jepsen.util: ")
+        ),
+        each("2031-03-04 05:06:07,100{GMT}\tINFO\t[jepsen worker 0] jepsen.print: "),
+        each("INFO [2018-05-02 14:55:17,043] jepsen worker 4 - jepsen.util "),
+        TODAY
+            .lines()
+            .map(|line| format!("{{\"@timestamp\":\"2031\",\"message\":{line:?},\"logger_name\":\"jepsen.util\"}}\n"))
+            .collect(),
+        TODAY.replace('\n', "\r\n"),
+    ] {
+        let import = import(&text);
+        assert_eq!(
+            (import.format, told(&import)),
+            (Format::JepsenLog, expected.map(String::from).to_vec()),
+            "{text}"
+        );
+        let kinds: Vec<_> = import
+            .history
+            .operations
+            .iter()
+            .map(|operation| import.history.error_kind(operation))
+            .collect();
+        // A failure with an error of its own is no comparison that was refused.
+        assert_eq!(kinds[1], Some("connection-refused"), "{text}");
+    }
+}
+
+#[test]
+fn the_last_line_of_a_log_may_be_cut() {
+    let whole = TODAY.trim_end();
+    for (end, observed) in
+        [(whole.len(), "14 Ok"), (whole.len() - 1, "- Unknown"), (whole.len() - 8, "- Unknown")]
+    {
+        let import = import(&whole[..end]);
+        assert_eq!(told(&import)[3], format!("3 read 9 null {observed}"), "{}", &whole[..end]);
+        assert_eq!(import.history.cut_line.is_some(), end < whole.len());
+    }
+    // An integer has no end of its own: 1 may be the begin of 12, if that was written.
+    let last = |written: u64| {
+        let text = format!(
+            "0 :invoke :write {written}\n0 :ok :write {written}\n1 :invoke :read nil\n1 :ok :read 1"
+        );
+        told(&import(&text))[1].clone()
+    };
+    assert_eq!(
+        (last(12).as_str(), last(2).as_str()),
+        ("1 read - null - Unknown", "1 read - null 1 Ok")
+    );
+    // In the middle of a file nothing is cut.
+    let broken = TODAY.replace("1\t:invoke\t:cas\t[9 [1 2]]", "1\t:inv");
+    assert!(refused(&broken).starts_with("line 4"), "{}", refused(&broken));
+}
+
+#[test]
+fn a_line_of_a_log_that_begins_like_an_operation_is_one() {
+    assert_snapshot!(refused("INFO  jepsen.util - 0\t:invoke\t:read\n"), @"line 1, column 36, operation 0: invalid operation: the line ends before the operation's \
+         value");
+    assert_snapshot!(refused("INFO  jepsen.util - 0\t:began\t:read\tnil\n"), @"line 1, column 21, operation 0: invalid operation: `:type` must be :invoke, :ok, :fail \
+         or :info, but is `:began`");
+}
+
+#[test]
+fn porcupines_stores_begin_with_an_empty_string() {
+    let import = import(
+        r#"{:process 9, :type :invoke, :f :append, :key "0", :value "x 9 0 y"}
+{:process 4, :type :invoke, :f :get, :key "3", :value nil}
+{:process 4, :type :ok, :f :get, :key "3", :value ""}
+{:process 9, :type :ok, :f :append, :key "0", :value "x 9 0 y"}
+{:process 9, :type :invoke, :f :put, :key "0", :value "x 9 1 y"}
+{:process 4, :type :invoke, :f :get, :key "0", :value nil}
+{:process 4, :type :ok, :f :get, :key "0", :value "x 9 0 y"}
+"#,
+    );
+    assert_eq!((import.format, import.notes.len()), (Format::PorcupineKv, 0));
+    assert_snapshot!(told(&import).join("\n"), @r#"
+    9 append "0" "x 9 0 y" "x 9 0 y" Ok
+    4 read "3" null null Ok
+    9 write "0" "x 9 1 y" - Unknown
+    4 read "0" null "x 9 0 y" Ok
+    "#);
+}
+
+#[test]
+fn a_format_is_guessed_by_how_a_file_begins() {
+    for (head, format) in [
+        ("", Format::Squall),
+        ("{\"squall_history\":1}", Format::Squall),
+        (" { \"time\":1}", Format::Squall),
+        ("{\"proc\":1,\"inv\":2}", Format::OperationLines),
+        ("{\"inv\":2, \"proc\":1}", Format::OperationLines),
+        ("{:process 0}", Format::Edn),
+        ("; {\"proc\"\n,, [{:process 0}]", Format::Edn),
+        ("#jepsen.history.Op{:process 0}", Format::Edn),
+        ("({:process 9, :f :get, :key \"1\"})", Format::PorcupineKv),
+        ("{:process 9, :f :get, :value \"1\"}", Format::Edn),
+        ("[12:00] INFO jepsen.util - 0\t:invoke\t:read\tnil", Format::JepsenLog),
+        ("what", Format::Squall),
+        ("# recorded on staging\n{\"time\":1}", Format::Squall),
+        ("# recorded on staging\n{:process 1}", Format::Edn),
+        ("[{\"proc\":1,\"inv\":2}]", Format::OperationLines),
+        ("[ {:process 0}]", Format::Edn),
+        ("2026-05-01T10:11:12Z {\"proc\":1,\"inv\":2}", Format::OperationLines),
+        ("0\t:invoke\t:read\tnil\n", Format::JepsenLog),
+        ("INFO [jepsen worker 0] jepsen.util: 0\t:invoke\t:read\tnil\n", Format::JepsenLog),
+    ] {
+        assert_eq!(detect(head.as_bytes()), format, "{head}");
+    }
+}

@@ -1,0 +1,164 @@
+//! What stands on a line beside objects: comments, brackets, colours, and what tools put before
+//! each line.
+
+use std::sync::LazyLock;
+
+use memchr::memmem::Finder;
+
+/// What begins at a place between objects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Line {
+    /// The `[` around all objects.
+    Array,
+    /// So many bytes that set a colour, or mark the byte order.
+    Colour(usize),
+    Comment,
+    /// So many bytes before an object: a time stamp, the name of a container.
+    Prefixed(usize),
+    /// Nothing of an object.
+    OfLog,
+    /// Something that looks like a piece of an object.
+    Broken,
+}
+
+/// What a line is from here on. It begins neither with white space nor with an object.
+pub(super) fn kind_of(line: &[u8], is_line_start: bool) -> Line {
+    if let Some(length) = colour(line) {
+        return Line::Colour(length);
+    }
+    if line.starts_with("\u{feff}".as_bytes()) {
+        return Line::Colour(3);
+    }
+    // A fence of Markdown stands around what was copied from an issue.
+    if [&b"#"[..], b";", b"//", b"```"].iter().any(|begin| line.starts_with(begin)) {
+        return Line::Comment;
+    }
+    if line[0] == b'['
+        && matches!(
+            line[1..].trim_ascii_start().first(),
+            None | Some(b'{' | b']' | b'#' | b'/' | b';')
+        )
+    {
+        return Line::Array;
+    }
+    if !is_line_start {
+        return Line::Broken;
+    }
+    if let Some(length) = prefix(line) {
+        return Line::Prefixed(length);
+    }
+    if contains(line, b"\":") { Line::Broken } else { Line::OfLog }
+}
+
+/// How much stands before the line's first object, if that is nothing of an object itself.
+pub(super) fn prefix(line: &[u8]) -> Option<usize> {
+    let begins = |place: usize| {
+        matches!(line[place + 1..].trim_ascii_start().first(), Some(b'"' | b'}' | 0x1b) | None)
+    };
+    let length = memchr::memchr_iter(b'{', line).find(|&place| begins(place))?;
+    let before = line[..length].last()?;
+    let is_apart = before.is_ascii_whitespace() || b":|>m".contains(before);
+    (is_apart && !line[..length].iter().any(|byte| b"\"{}".contains(byte))).then_some(length)
+}
+
+/// Whether one of these lines has something before its object.
+pub(in crate::formats) fn has_prefix(lines: &[u8]) -> bool {
+    lines
+        .split(|&byte| byte == b'\n')
+        .any(|line| !line.trim_ascii_start().starts_with(b"{") && prefix(line).is_some())
+}
+
+/// The length of the sequence that a terminal takes for a colour, `ESC [ 3 1 m`. No text of JSON
+/// has one.
+pub(super) fn colour(bytes: &[u8]) -> Option<usize> {
+    let rest = bytes.strip_prefix(b"\x1b[")?;
+    let end = rest.iter().position(|byte| (0x40..=0x7e).contains(byte))?;
+    Some(end + 3)
+}
+
+/// How many lines these bytes are, if each begins and ends as an object does and none has a point.
+/// Many bytes are looked at side by side, so most files are known to be plain in no time.
+fn simple_lines(bytes: &[u8]) -> Option<u64> {
+    /// Fewer than a byte can count.
+    const BLOCK: usize = 128;
+    if !bytes.starts_with(b"{") || !bytes.ends_with(b"}\n") {
+        return None;
+    }
+    let (before, rest) = (&bytes[..bytes.len() - 2], &bytes[1..]);
+    let blocks = before.chunks(BLOCK).zip(rest.chunks(BLOCK)).zip(rest[1..].chunks(BLOCK));
+    let mut lines = 1;
+    for ((before, here), after) in blocks {
+        let (mut ends, mut is_other) = (0_u8, 0_u8);
+        for ((before, here), after) in before.iter().zip(here).zip(after) {
+            let is_end = u8::from(*here == b'\n');
+            let is_cut = u8::from(*before != b'}') | u8::from(*after != b'{');
+            ends += is_end;
+            is_other |= (is_end & is_cut) | u8::from(*here == b'.');
+        }
+        if is_other != 0 {
+            return None;
+        }
+        lines += u64::from(ends);
+    }
+    Some(lines)
+}
+
+/// How many bytes at the begin are lines with an object each, how many lines they are, and whether
+/// a whole number that is written as a fraction ended them.
+pub(super) fn plain_lines(bytes: &[u8]) -> (usize, u64, bool) {
+    static FRACTION: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(b".0"));
+    let whole = memchr::memrchr(b'\n', bytes).map_or(0, |line_end| line_end + 1);
+    if let Some(lines) = simple_lines(&bytes[..whole]) {
+        return (whole, lines, false);
+    }
+    let (mut end, mut lines) = (0, 0);
+    for line_end in memchr::memchr_iter(b'\n', bytes) {
+        let line = &bytes[end..line_end];
+        if line.first() != Some(&b'{') || line.last() != Some(&b'}') {
+            break;
+        }
+        end = line_end + 1;
+        lines += 1;
+    }
+    let is_whole = |place: &usize| {
+        let digits = &bytes[place + 1..end];
+        let behind = digits.iter().find(|byte| **byte != b'0');
+        *place > 0
+            && bytes[place - 1].is_ascii_digit()
+            && matches!(behind, Some(b',' | b'}' | b']' | b' ' | b'e' | b'E'))
+    };
+    let Some(place) = FRACTION.find_iter(&bytes[..end]).find(is_whole) else {
+        return (end, lines, false);
+    };
+    let begin = memchr::memrchr(b'\n', &bytes[..place]).map_or(0, |line_end| line_end + 1);
+    (begin, memchr::memchr_iter(b'\n', &bytes[..begin]).count() as u64, true)
+}
+
+fn contains(text: &[u8], piece: &[u8]) -> bool {
+    memchr::memmem::find(text, piece).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_that_are_known_at_once_are_plain() {
+        let line = "{\"time\":1,\"value\":[1,2]}\n";
+        for n_lines in [1, 2, 9, 300] {
+            let lines = line.repeat(n_lines);
+            assert_eq!(simple_lines(lines.as_bytes()), Some(n_lines as u64));
+            assert_eq!(plain_lines(lines.as_bytes()), (lines.len(), n_lines as u64, false));
+            let more = format!("{lines}{{\"time\"");
+            assert_eq!(plain_lines(more.as_bytes()), (lines.len(), n_lines as u64, false));
+            for (place, other) in
+                ["\n", " \n", "# a comment\n", "{\"a\":1.5}\n", "[\n"].iter().enumerate()
+            {
+                let spoiled = format!("{}{other}{lines}", line.repeat(place * 7));
+                assert_eq!(simple_lines(spoiled.as_bytes()), None, "{other}");
+            }
+        }
+        assert_eq!(simple_lines(b""), None);
+        assert_eq!(simple_lines(b"}\n"), None);
+    }
+}

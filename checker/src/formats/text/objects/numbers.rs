@@ -1,0 +1,86 @@
+//! Whole numbers that were written as fractions: `12.0`, `1e3`. Spreadsheets, pandas and JavaScript
+//! write them for integers.
+
+/// Most digits of an integer that is made so: all of these fit 64 bits.
+const DIGITS_MAX: usize = 18;
+
+/// The integer that this number of JSON is; `None` if it is one already, is not whole, or is too
+/// large.
+pub(in crate::formats) fn whole(number: &[u8]) -> Option<String> {
+    let number = std::str::from_utf8(number).ok()?;
+    let (sign, digits) = match number.strip_prefix('-') {
+        Some(digits) => ("-", digits),
+        None => ("", number),
+    };
+    let (digits, exponent) = match digits.split_once(['e', 'E']) {
+        Some((digits, exponent)) => (digits, exponent.parse::<i32>().ok()?),
+        None if !digits.contains('.') => return None,
+        None => (digits, 0),
+    };
+    let (above, below) = digits.split_once('.').unwrap_or((digits, "0"));
+    let is_number =
+        |digits: &str| !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    if !is_number(above) || !is_number(below) || (above.len() > 1 && above.starts_with('0')) {
+        return None;
+    }
+    let all = format!("{above}{below}");
+    let point = i64::try_from(above.len()).ok()? + i64::from(exponent);
+    let significant = all.trim_end_matches('0');
+    if significant.is_empty() {
+        return Some("0".to_owned());
+    }
+    let point = usize::try_from(point).ok()?;
+    if point < significant.len() {
+        return None;
+    }
+    let zeros = point.saturating_sub(all.len());
+    let leading = all.bytes().take_while(|byte| *byte == b'0').count();
+    if point.saturating_sub(leading) > DIGITS_MAX {
+        return None;
+    }
+    let integer = all[leading..point.min(all.len())].to_owned() + &"0".repeat(zeros);
+    Some(format!("{sign}{integer}"))
+}
+
+/// A value that was written as a fraction and is this integer, as [`json`] tells it.
+///
+/// [`json`]: crate::formats::edn::json
+pub(in crate::formats) fn fraction(integer: &str) -> String {
+    format!("{{\"float\":\"{integer}.0\"}}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::whole;
+
+    #[test]
+    fn whole_numbers_are_integers_and_nothing_else_is() {
+        for (number, integer) in [
+            ("12.0", Some("12")),
+            ("-12.000", Some("-12")),
+            ("1e3", Some("1000")),
+            ("1E+03", Some("1000")),
+            ("1.5e1", Some("15")),
+            ("1200e-2", Some("12")),
+            ("0.05e2", Some("5")),
+            ("0.0", Some("0")),
+            ("-0.0", Some("0")),
+            ("0e9", Some("0")),
+            ("1.714552272e+17", Some("171455227200000000")),
+            ("12", None),
+            ("1.5", None),
+            ("1e-3", None),
+            ("0.5", None),
+            ("1e999", None),
+            ("1e18", None),
+            ("12.", None),
+            (".5e1", None),
+            ("01.0", None),
+            ("1.0.0", None),
+            ("1e", None),
+            ("-", None),
+        ] {
+            assert_eq!(whole(number.as_bytes()).as_deref(), integer, "{number}");
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! An object around all operations, `{"run":7,"operations":[{…},{…}]}`, as programs save what they
+//! keep in one place.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+
+use serde_json::value::RawValue;
+
+use super::{Findings, Text};
+use crate::escape::visible;
+
+/// Longest name in a note, in characters.
+const SHOWN_CHARS_MAX: usize = 40;
+
+impl Text<'_> {
+    /// The list of objects in the only object of a file of JSON; the same text if it is another one.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    pub(in crate::formats) fn unwrapped(self, findings: &Findings) -> io::Result<Self> {
+        if !holds_objects(&self.head) {
+            return Ok(self);
+        }
+        let mut all = Vec::new();
+        self.into_source().read_to_end(&mut all)?;
+        let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&all).unwrap_or_default();
+        let is_list = |value: &&RawValue| {
+            serde_json::from_str::<Vec<BTreeMap<String, &RawValue>>>(value.get())
+                .is_ok_and(|objects| !objects.is_empty())
+        };
+        let mut lists = fields.iter().filter(|(_, value)| is_list(value));
+        let (Some((name, list)), None) = (lists.next(), lists.next()) else {
+            return Text::peek(Box::new(io::Cursor::new(all)));
+        };
+        findings.note(format!(
+            "the operations were read from the field `{}`",
+            visible(name, SHOWN_CHARS_MAX)
+        ));
+        // The lines keep their numbers.
+        let begin = list.get().as_ptr() as usize - all.as_ptr() as usize;
+        let mut text = vec![b'\n'; memchr::memchr_iter(b'\n', &all[..begin]).count()];
+        text.extend_from_slice(list.get().as_bytes());
+        Text::peek(Box::new(io::Cursor::new(text)))
+    }
+}
+
+/// Whether a text seems to be one object that has a list of objects.
+fn holds_objects(head: &[u8]) -> bool {
+    let text = head.trim_ascii_start();
+    if !text.starts_with(b"{") {
+        return false;
+    }
+    let (mut depth, mut in_text, mut escaped, mut last) = (0_u32, false, false, b' ');
+    let mut found = false;
+    for (place, &byte) in text.iter().enumerate() {
+        match byte {
+            _ if in_text => {
+                in_text = byte != b'"' || escaped;
+                escaped = byte == b'\\' && !escaped;
+                last = b'"';
+                continue;
+            }
+            b'"' => in_text = true,
+            b'{' | b'[' => {
+                found |= byte == b'{' && depth == 2 && last == b'[';
+                depth += 1;
+            }
+            b'}' | b']' => depth -= 1,
+            _ => {}
+        }
+        if depth == 0 {
+            return found && text[place + 1..].trim_ascii().is_empty();
+        }
+        if !byte.is_ascii_whitespace() {
+            last = byte;
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_only_list_of_objects_is_taken_out_of_its_object() {
+        let taken = |text: &str| {
+            let text = Text::of(text.as_bytes().to_vec()).unwrapped(&Findings::default()).unwrap();
+            String::from_utf8(text.head).unwrap()
+        };
+        assert_eq!(
+            taken("{\"run\":7,\n\"all\":[{\"a\":1},{\"a\":2}]}\n"),
+            "\n[{\"a\":1},{\"a\":2}]"
+        );
+        for same in [
+            "{\"a\":1}\n{\"a\":[{\"b\":1}]}\n",
+            "{\"a\":[{\"b\":1}]}\n{\"a\":2}\n",
+            "{\"a\":[1,2]}\n",
+            "{\"a\":[{\"b\":1}],\"c\":[{\"b\":1}]}\n",
+            "[{\"a\":1}]",
+            "}",
+        ] {
+            assert_eq!(taken(same), same);
+        }
+    }
+}
