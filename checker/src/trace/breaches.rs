@@ -1,7 +1,7 @@
 //! The breaches of one rule: the first in time is told, the others are counted.
 
 use super::scene::Sight;
-use super::{CONVERGENCE, Promise, Violation};
+use super::{CONVERGENCE, Promise, Violation, repeat_count_line};
 
 /// One sentence, and the evidence.
 type Told = (String, Vec<String>);
@@ -33,9 +33,7 @@ impl<'a> Breaches<'a> {
     /// The rule's word, if it was broken.
     pub(super) fn violation(self, rule: &'static str) -> Option<Violation> {
         let (message, mut evidence) = (self.first?.tell)();
-        if self.n_all > 1 {
-            evidence.push(format!("this is the first of {} violations of this rule", self.n_all));
-        }
+        evidence.extend(repeat_count_line(self.n_all));
         Some(Violation {
             rule,
             promise: if rule == CONVERGENCE { Promise::Liveness } else { Promise::Safety },

@@ -6,6 +6,7 @@ use std::fmt;
 use rustc_hash::FxHashSet;
 use serde::Deserialize;
 
+use super::envelope::host_time_ns;
 use super::error::TraceErrorKind;
 use super::event::{Done, Function, Name, Outcome, Reply, Settings, Vector, Version, What};
 use crate::escape::visible;
@@ -204,7 +205,7 @@ pub(super) fn what(
                 version: names.version(&assign.version),
                 value: names.intern(&assign.value_id),
                 vector: names.vector(&assign.vector),
-                begun_ns: assign.begun_ns.map(|begun_ns| unshifted(begun_ns, mono_offset_ns)),
+                begun_ns: assign.begun_ns.map(|begun_ns| host_time_ns(begun_ns, mono_offset_ns)),
             }
         }
         "put" => {
@@ -263,11 +264,6 @@ pub(super) fn what(
         _ => return Ok(None),
     };
     Ok(Some(what))
-}
-
-/// A reading of a node's clock on the host's axis.
-pub(super) fn unshifted(mono_ns: u64, mono_offset_ns: i64) -> u64 {
-    mono_ns.saturating_add_signed(mono_offset_ns.saturating_neg())
 }
 
 /// The number of an operation that this life of this node coordinates.

@@ -23,6 +23,7 @@ mod breaches;
 mod causes;
 mod convergence;
 mod definite_failure;
+mod envelope;
 mod error;
 pub mod event;
 mod holdings;
@@ -261,4 +262,14 @@ fn read_raft<R: BufRead>(begun: BTreeMap<String, io::Result<Begun<R>>>) -> RaftR
 /// `12.402 s`: a moment of the history, by the monotonic clock.
 fn seconds(mono_ns: u64, origin_ns: u64) -> String {
     crate::seconds::seconds(mono_ns.saturating_sub(origin_ns))
+}
+
+/// Formats an event as a line of evidence: `n2, line 812, at 12.402 s: put of …`.
+fn evidence_line(node: &str, line: u64, mono_ns: u64, origin_ns: u64, text: &str) -> String {
+    format!("{node}, line {line}, at {}: {text}", seconds(mono_ns, origin_ns))
+}
+
+/// Returns the last line of evidence for a rule that was violated more than once.
+fn repeat_count_line(n_all: u64) -> Option<String> {
+    (n_all > 1).then(|| format!("this is the first of {n_all} violations of this rule"))
 }

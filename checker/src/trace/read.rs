@@ -1,21 +1,13 @@
 //! One node's file, line by line.
-//!
-//! A last line without an end is normal: SIGKILL met the write in the middle, and nothing that
-//! depends on that event has left the node. In the middle of a file there is no such line, because
-//! a node cuts it off before its next life appends. The numbers of the events are checked, so that
-//! a file with lines missing is never taken for a node that did nothing.
 
 use std::io::{self, BufRead, Read};
 
+use super::envelope::{SequenceValidator, check_node, host_time_ns};
 use super::error::{TraceError, TraceErrorKind};
 use super::event::{Event, Heard, Life, Name, What};
-use super::line::{self, Envelope, Names};
+use super::line::{self, Names};
 use super::raft::event::Told;
-use crate::escape::visible;
 use crate::history::read::LINE_BYTES_MAX;
-
-/// Longest node name that an error quotes, in characters.
-const NAME_CHARS_MAX: usize = 100;
 
 /// What one node wrote, up to the first line that cannot be read.
 #[derive(Debug)]
@@ -30,8 +22,7 @@ pub(super) struct NodeTrace {
 /// A trace whose lines are being read.
 struct Reader {
     trace: NodeTrace,
-    /// The number of the last event of the present life.
-    last_seq: u64,
+    sequence: SequenceValidator,
     /// The shift of the monotonic clock in the present life, in ns.
     mono_offset_ns: i64,
 }
@@ -51,19 +42,26 @@ impl NodeTrace {
         let mut trace = NodeTrace::empty(node);
         trace.events.reserve(told.size_hint().0);
         for (line, (told, heard)) in (1..).zip(told) {
-            let what = match heard {
-                None => continue,
-                Some(Heard::Start(settings)) => {
-                    trace.lives.push(Life { incarnation: told.incarnation, settings });
-                    What::Start
-                }
-                Some(Heard::Then(what)) => what,
-            };
-            let life = trace.lives.len().checked_sub(1).expect("a life begins with its start");
-            let Told { mono_ns, lamport, .. } = told;
-            trace.events.push(Event { line, life, mono_ns, lamport, what });
+            if let Some(heard) = heard {
+                trace.push(line, told, heard);
+            }
         }
         trace
+    }
+
+    /// Appends an event. A start event also begins a new incarnation.
+    #[inline]
+    fn push(&mut self, line: u64, told: Told, heard: Heard) {
+        let what = match heard {
+            Heard::Start(settings) => {
+                self.lives.push(Life { incarnation: told.incarnation, settings });
+                What::Start
+            }
+            Heard::Then(what) => what,
+        };
+        let life = self.lives.len().checked_sub(1).expect("a life begins with its start");
+        let Told { mono_ns, lamport, .. } = told;
+        self.events.push(Event { line, life, mono_ns, lamport, what });
     }
 
     /// Reads a node's trace.
@@ -72,7 +70,8 @@ impl NodeTrace {
         source: io::Result<impl BufRead>,
         names: &mut Names,
     ) -> NodeTrace {
-        let mut reader = Reader { trace: NodeTrace::empty(node), last_seq: 0, mono_offset_ns: 0 };
+        let sequence = SequenceValidator::default();
+        let mut reader = Reader { trace: NodeTrace::empty(node), sequence, mono_offset_ns: 0 };
         let mut number = 1;
         let read = source
             .map_err(TraceErrorKind::from)
@@ -115,56 +114,19 @@ impl Reader {
 
     fn take(&mut self, line: &[u8], number: u64, names: &mut Names) -> Result<(), TraceErrorKind> {
         let envelope = line::envelope(line)?;
-        if *envelope.node != *self.trace.node {
-            let found = visible(&envelope.node, NAME_CHARS_MAX);
-            return Err(TraceErrorKind::OtherNode { found });
-        }
-        let what = if self.is_of_present_life(&envelope)? {
-            line::what(line, &envelope, self.mono_offset_ns, names)?
+        check_node(&envelope.node, &self.trace.node)?;
+        let line::Envelope { incarnation, seq, lamport, .. } = envelope;
+        let heard = if self.sequence.advance((incarnation, seq), || Ok(envelope.kind == "start"))? {
+            let (settings, mono_offset_ns) = line::start(line, names)?;
+            self.mono_offset_ns = mono_offset_ns;
+            Some(Heard::Start(settings))
         } else {
-            self.begin_life(line, &envelope, names)?;
-            Some(What::Start)
+            line::what(line, &envelope, self.mono_offset_ns, names)?.map(Heard::Then)
         };
-        self.last_seq = envelope.seq;
-        if let Some(what) = what {
-            self.trace.events.push(Event {
-                line: number,
-                life: self.trace.lives.len() - 1,
-                mono_ns: line::unshifted(envelope.mono_ns, self.mono_offset_ns),
-                lamport: envelope.lamport,
-                what,
-            });
+        if let Some(heard) = heard {
+            let mono_ns = host_time_ns(envelope.mono_ns, self.mono_offset_ns);
+            self.trace.push(number, Told { incarnation, seq, mono_ns, lamport }, heard);
         }
-        Ok(())
-    }
-
-    /// Whether the line continues the present life; if not, it begins the next one.
-    fn is_of_present_life(&self, envelope: &Envelope<'_>) -> Result<bool, TraceErrorKind> {
-        let (found, seq) = (envelope.incarnation, envelope.seq);
-        match self.trace.lives.last().map(|life| life.incarnation) {
-            Some(before) if found == before => {
-                if self.last_seq.checked_add(1) == Some(seq) {
-                    Ok(true)
-                } else {
-                    let before = self.last_seq;
-                    Err(TraceErrorKind::Gap { found: seq, before })
-                }
-            }
-            Some(before) if found < before => Err(TraceErrorKind::OldIncarnation { found, before }),
-            _ if seq == 0 && envelope.kind == "start" => Ok(false),
-            _ => Err(TraceErrorKind::NoStart { incarnation: found }),
-        }
-    }
-
-    fn begin_life(
-        &mut self,
-        line: &[u8],
-        envelope: &Envelope<'_>,
-        names: &mut Names,
-    ) -> Result<(), TraceErrorKind> {
-        let (settings, mono_offset_ns) = line::start(line, names)?;
-        self.mono_offset_ns = mono_offset_ns;
-        self.trace.lives.push(Life { incarnation: envelope.incarnation, settings });
         Ok(())
     }
 }

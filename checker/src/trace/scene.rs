@@ -44,9 +44,8 @@ impl<'a> Scene<'a> {
 
     /// An event as a line of evidence: `n2, line 812, at 12.402 s: put of …`.
     pub(super) fn tell(&self, sight: Sight<'_>) -> String {
-        let at = super::seconds(sight.event.mono_ns, self.origin_ns);
-        let (node, line) = (&sight.trace.node, sight.event.line);
-        format!("{node}, line {line}, at {at}: {}", tell_what(sight))
+        let Event { line, mono_ns, .. } = *sight.event;
+        super::evidence_line(&sight.trace.node, line, mono_ns, self.origin_ns, &tell_what(sight))
     }
 }
 

@@ -11,6 +11,7 @@ use super::event::{
 use super::names::{NameId, Names};
 use super::scan::{Fields, Refusal, Value, hash, pair};
 use super::words::MessageId;
+use crate::trace::envelope::host_time_ns;
 
 /// The kind of the first event of a life.
 pub(super) const START: &str = "raft_start";
@@ -303,7 +304,7 @@ impl<'a> Line<'a> {
                 basis: Basis::of_word(
                     self.text.basis.as_deref().ok_or("the field `basis` is missing")?,
                 ),
-                begun_ns: shifted(
+                begun_ns: host_time_ns(
                     self.number.begun_ns.ok_or("the field `begun_ns` is missing")?,
                     mono_offset_ns,
                 ),
@@ -413,11 +414,6 @@ impl<'a> Line<'a> {
         MessageId::read(self.text.id.as_deref().ok_or("the field `id` is missing")?)
             .ok_or("the field `id` is not a valid message id")
     }
-}
-
-/// A reading of a node's clock on the host's axis.
-pub(super) fn shifted(mono_ns: u64, mono_offset_ns: i64) -> u64 {
-    mono_ns.saturating_add_signed(mono_offset_ns.saturating_neg())
 }
 
 fn text(value: Value<'_>) -> Result<Option<Cow<'_, str>>, Refusal> {

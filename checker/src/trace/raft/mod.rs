@@ -66,7 +66,7 @@ pub use self::progress::Reign;
 use self::stream::Stream;
 pub use self::words::MessageId;
 use super::error::TraceError;
-use super::{Conditions, Promise, Violation, seconds};
+use super::{Conditions, Promise, Violation, evidence_line, repeat_count_line};
 use crate::sorting::LightSort as _;
 
 /// Most nodes: a set of them is one number.
@@ -370,15 +370,8 @@ impl RaftRules {
         let rule = std::iter::once(breach.rule.sentence().to_owned());
         let facts = breach.facts.iter().map(|fact| {
             let node = &nodes[usize::from(fact.sight.node)].name;
-            format!(
-                "{node}, line {}, at {}: {}",
-                fact.sight.line,
-                seconds(fact.sight.mono_ns, origin_ns),
-                fact.text
-            )
+            evidence_line(node, fact.sight.line.into(), fact.sight.mono_ns, origin_ns, &fact.text)
         });
-        let count =
-            (n_all > 1).then(|| format!("this is the first of {n_all} violations of this rule"));
         Violation {
             rule: breach.rule.id(),
             promise: if breach.rule == Rule::Amplification {
@@ -387,7 +380,7 @@ impl RaftRules {
                 Promise::Safety
             },
             message: breach.message.clone(),
-            evidence: rule.chain(facts).chain(count).collect(),
+            evidence: rule.chain(facts).chain(repeat_count_line(n_all)).collect(),
             neighbourhood: Some(neighbours::neighbourhood(breach, nodes, &self.names, origin_ns)),
         }
     }

@@ -1,9 +1,4 @@
 //! One node's bytes, made into events in their order.
-//!
-//! A last line without an end is normal: SIGKILL met the write in the middle, and nothing that
-//! depends on that event has left the node. In the middle of a file there is no such line, because
-//! a node cuts it off before its next life appends. The numbers of the events are checked, so that
-//! a file with lines missing is never taken for a node that did nothing.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,13 +6,9 @@ use std::io;
 use super::event::{Event, Told, What};
 use super::line::{self, Line};
 use super::names::Names;
-use super::scan::Refusal;
-use crate::escape::visible;
 use crate::history::read::LINE_BYTES_MAX;
+use crate::trace::envelope::{SequenceValidator, check_node, host_time_ns};
 use crate::trace::error::{TraceError, TraceErrorKind};
-
-/// Longest node name that an error quotes, in characters.
-const NAME_CHARS_MAX: usize = 100;
 
 /// The events of one node that no rule has seen yet, and how far its bytes were read.
 #[derive(Debug, Default)]
@@ -34,19 +25,13 @@ pub(super) struct Stream {
     /// The begin of a line whose end has not come.
     partial: Vec<u8>,
     n_lines: u64,
-    life: Option<Life>,
+    sequence: SequenceValidator,
+    /// The offset of the monotonic clock in the current incarnation.
+    mono_offset_ns: i64,
 }
 
 /// A place in a node's trace: the life, and the stamp in it.
 pub(super) type Position = (u64, u64);
-
-/// The present life.
-#[derive(Debug)]
-struct Life {
-    incarnation: u64,
-    last_seq: u64,
-    mono_offset_ns: i64,
-}
 
 impl Stream {
     /// Takes more bytes, cut anywhere. After an error nothing is taken any more.
@@ -78,12 +63,21 @@ impl Stream {
             return;
         }
         self.n_lines += 1;
-        let kind = if matches!(what, What::Start(_)) { line::START } else { "" };
-        if let Err(kind) = self.enter_life((told.incarnation, told.seq), Ok(kind), 0) {
-            return self.fail(kind);
+        let is_start = || Ok(matches!(what, What::Start(_)));
+        match self.sequence.advance((told.incarnation, told.seq), is_start) {
+            Ok(true) => self.mono_offset_ns = 0,
+            Ok(false) => {}
+            Err(kind) => return self.fail(kind),
         }
+        self.push(told, Some(what));
+    }
+
+    /// Records how far the trace has been read, and queues the event unless its kind is unknown.
+    #[inline]
+    fn push(&mut self, told: &Told, what: Option<What>) {
         self.stamp = self.stamp.max(told.lamport);
         self.read = (told.incarnation, told.lamport);
+        let Some(what) = what else { return };
         self.events.push_back(Event {
             line: u32::try_from(self.n_lines).unwrap_or(u32::MAX),
             mono_ns: told.mono_ns,
@@ -145,56 +139,18 @@ impl Stream {
             return Err(TraceErrorKind::LineTooLong { limit: LINE_BYTES_MAX });
         }
         let read = Line::read(line).map_err(refused)?;
-        let found = read.node().map_err(refused)?;
-        if found != node {
-            let found = visible(found, NAME_CHARS_MAX);
-            return Err(TraceErrorKind::OtherNode { found });
-        }
+        check_node(read.node().map_err(refused)?, node)?;
         let (incarnation, seq) =
             (read.incarnation().map_err(refused)?, read.seq().map_err(refused)?);
-        let mono_offset_ns =
-            self.enter_life((incarnation, seq), read.kind(), read.mono_offset_ns())?;
-        let what = read.what(names, mono_offset_ns).map_err(refused)?;
+        let is_start = || Ok(read.kind().map_err(refused)? == line::START);
+        if self.sequence.advance((incarnation, seq), is_start)? {
+            self.mono_offset_ns = read.mono_offset_ns();
+        }
+        let what = read.what(names, self.mono_offset_ns).map_err(refused)?;
         let lamport = read.lamport().map_err(refused)?;
-        let mono_ns = read.mono_ns().map_err(refused)?;
-        self.stamp = self.stamp.max(lamport);
-        self.read = (incarnation, lamport);
-        self.events.extend(what.map(|what| Event {
-            line: u32::try_from(self.n_lines).unwrap_or(u32::MAX),
-            mono_ns: line::shifted(mono_ns, mono_offset_ns),
-            lamport,
-            what,
-        }));
+        let mono_ns = host_time_ns(read.mono_ns().map_err(refused)?, self.mono_offset_ns);
+        self.push(&Told { incarnation, seq, mono_ns, lamport }, what);
         Ok(())
-    }
-
-    /// Checks an event's place in its life, and begins a new life if it says so. Returns the shift
-    /// of the life's clock.
-    fn enter_life(
-        &mut self,
-        (found, seq): (u64, u64),
-        kind: Result<&str, Refusal>,
-        mono_offset_ns: i64,
-    ) -> Result<i64, TraceErrorKind> {
-        if let Some(life) = &mut self.life {
-            if found == life.incarnation {
-                if life.last_seq.checked_add(1) != Some(seq) {
-                    let before = life.last_seq;
-                    return Err(TraceErrorKind::Gap { found: seq, before });
-                }
-                life.last_seq = seq;
-                return Ok(life.mono_offset_ns);
-            }
-            if found < life.incarnation {
-                let before = life.incarnation;
-                return Err(TraceErrorKind::OldIncarnation { found, before });
-            }
-        }
-        if seq != 0 || kind.map_err(refused)? != line::START {
-            return Err(TraceErrorKind::NoStart { incarnation: found });
-        }
-        self.life = Some(Life { incarnation: found, last_seq: 0, mono_offset_ns });
-        Ok(mono_offset_ns)
     }
 }
 
