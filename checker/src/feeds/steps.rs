@@ -2,11 +2,10 @@
 
 use std::borrow::Cow;
 
-use rustc_hash::FxHashMap;
-
 use crate::formats::interpret::{Part, REAL_NULL, steps};
 use crate::history::History;
 use crate::history::feeds::{Content, content};
+use crate::history::names::Names;
 use crate::history::operation::{MISMATCH, Operation, Outcome};
 use crate::history::parts::PARTS;
 use crate::history::values::ValueId;
@@ -30,23 +29,16 @@ pub(super) enum Step {
 #[derive(Default)]
 struct Numbering {
     first: usize,
-    names: Vec<String>,
-    numbers: FxHashMap<String, u32>,
+    names: Names,
 }
 
 impl Numbering {
     fn number(&mut self, name: &str) -> u32 {
-        if let Some(&number) = self.numbers.get(name) {
-            return number;
-        }
-        let number = (self.first + self.names.len()) as u32;
-        self.names.push(name.to_owned());
-        self.numbers.insert(name.to_owned(), number);
-        number
+        (self.first + self.names.intern(name)) as u32
     }
 
     fn name(&self, number: u32) -> Option<&str> {
-        self.names.get((number as usize).checked_sub(self.first)?).map(String::as_str)
+        self.names.get((number as usize).checked_sub(self.first)?)
     }
 }
 

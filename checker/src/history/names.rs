@@ -26,6 +26,12 @@ impl Names {
         place
     }
 
+    /// Interns `name` and returns a reference-counted pointer to the stored copy.
+    pub(crate) fn intern_shared(&mut self, name: &str) -> Arc<str> {
+        let index = self.intern(name);
+        self.names[index].clone()
+    }
+
     /// The place of `name`, if it occurs.
     pub fn find(&self, name: &str) -> Option<usize> {
         self.places.get(name).copied()

@@ -3,13 +3,13 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use rustc_hash::FxHashSet;
 use serde::Deserialize;
 
 use super::envelope::host_time_ns;
 use super::error::TraceErrorKind;
 use super::event::{Done, Function, Name, Outcome, Reply, Settings, Vector, Version, What};
 use crate::escape::visible;
+use crate::history::names;
 
 /// Longest text of a node that an error quotes, in characters.
 const ERROR_CHARS_MAX: usize = 200;
@@ -124,7 +124,7 @@ struct VersionText(u64, String, u64, u64);
 
 /// Texts of all traces, each stored once. Never iterated, and never shown: its order is nobody's.
 #[derive(Default)]
-pub(super) struct Names(FxHashSet<Name>);
+pub(super) struct Names(names::Names);
 
 impl fmt::Debug for Names {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -134,12 +134,7 @@ impl fmt::Debug for Names {
 
 impl Names {
     pub(super) fn intern(&mut self, text: &str) -> Name {
-        if let Some(name) = self.0.get(text) {
-            return name.clone();
-        }
-        let name: Name = text.into();
-        self.0.insert(name.clone());
-        name
+        self.0.intern_shared(text)
     }
 
     fn version(&mut self, text: &VersionText) -> Version {

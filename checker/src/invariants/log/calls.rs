@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
 
 use crate::formats::interpret::name_of;
 use crate::history::History;
+use crate::history::names::Names;
 use crate::invariants::breach::shown;
 use crate::invariants::object::{Act, Object};
 
@@ -77,12 +77,12 @@ impl<'a> Calls<'a> {
 
     /// A key in a sentence.
     pub(super) fn key(&self, key: Key) -> String {
-        shown(&self.parser.keys.texts[key as usize])
+        shown(&self.parser.key_spellings[key as usize])
     }
 
     /// The value of a message in a sentence.
     pub(super) fn value(&self, message: Message) -> String {
-        shown(&self.parser.values.texts[message.value as usize])
+        shown(&self.parser.values.get(message.value as usize).unwrap_or_default())
     }
 }
 
@@ -97,28 +97,11 @@ pub(crate) fn is_log_transaction(json: &str) -> bool {
 }
 
 #[derive(Default)]
-struct Interner {
-    ids: FxHashMap<String, u32>,
-    /// The first spelling of each.
-    texts: Vec<String>,
-}
-
-impl Interner {
-    fn id(&mut self, name: &str, spelling: &str) -> u32 {
-        if let Some(&id) = self.ids.get(name) {
-            return id;
-        }
-        let id = self.texts.len() as u32;
-        self.ids.insert(name.to_owned(), id);
-        self.texts.push(spelling.to_owned());
-        id
-    }
-}
-
-#[derive(Default)]
 struct Parser {
-    keys: Interner,
-    values: Interner,
+    keys: Names,
+    /// The first spelling of each key.
+    key_spellings: Vec<String>,
+    values: Names,
 }
 
 /// The result of a poll for one key.
@@ -155,11 +138,15 @@ impl Parser {
 
     /// The keys of a JSON object are strings whatever was sent, so quotes do not count.
     fn key(&mut self, json: &str) -> Key {
-        self.keys.id(name_of(json).unwrap_or(json), json)
+        let key = self.keys.intern(name_of(json).unwrap_or(json));
+        if key == self.key_spellings.len() {
+            self.key_spellings.push(json.to_owned());
+        }
+        key as Key
     }
 
     fn message(&mut self, key: Key, value: &RawValue) -> Message {
-        Message { key, value: self.values.id(value.get(), value.get()) }
+        Message { key, value: self.values.intern(value.get()) as u32 }
     }
 
     /// A list, or a set of EDN.

@@ -1,8 +1,7 @@
 //! Splits a history into the partitions that an external model names.
 
-use rustc_hash::FxHashMap;
-
 use crate::history::History;
+use crate::history::names::Names;
 use crate::model::{ExternalModel, Value, operation_json};
 
 /// Operations in one question to the model.
@@ -28,7 +27,7 @@ pub(super) fn whole(history: &History) -> Vec<Partition> {
 
 /// The partitions in the order of their first operations; `None` if the model does not answer.
 pub(super) fn split(history: &History, model: &mut dyn ExternalModel) -> Option<Vec<Partition>> {
-    let mut numbers: FxHashMap<String, usize> = FxHashMap::default();
+    let mut numbers = Names::default();
     // A union-find forest over the keys.
     let mut parents: Vec<usize> = Vec::new();
     let mut first_keys: Vec<Option<usize>> = Vec::new();
@@ -37,10 +36,8 @@ pub(super) fn split(history: &History, model: &mut dyn ExternalModel) -> Option<
         for keys in model.partition_keys(&texts).filter(|all| all.len() == batch.len())? {
             let mut first = None;
             for key in keys {
-                let number = *numbers.entry(key).or_insert_with(|| {
-                    parents.push(parents.len());
-                    parents.len() - 1
-                });
+                let number = numbers.intern(&key);
+                parents.extend(parents.len()..numbers.len());
                 let joined = root(&mut parents, number);
                 parents[joined] = root(&mut parents, *first.get_or_insert(number));
             }
@@ -50,8 +47,6 @@ pub(super) fn split(history: &History, model: &mut dyn ExternalModel) -> Option<
     let Some(first_keys) = first_keys.into_iter().collect::<Option<Vec<usize>>>() else {
         return Some(whole(history));
     };
-    let mut keys: Vec<(usize, String)> = numbers.into_iter().map(|(key, n)| (n, key)).collect();
-    keys.sort_unstable();
     let mut index_of_root = vec![None; parents.len()];
     let mut members: Vec<(Vec<String>, Vec<u32>)> = Vec::new();
     let mut index_of = |members: &mut Vec<_>, key: usize| {
@@ -64,9 +59,9 @@ pub(super) fn split(history: &History, model: &mut dyn ExternalModel) -> Option<
         let index = index_of(&mut members, key);
         members[index].1.push(operation);
     }
-    for (number, key) in keys {
+    for (number, key) in numbers.iter().enumerate() {
         let index = index_of(&mut members, number);
-        members[index].0.push(key);
+        members[index].0.push(key.to_owned());
     }
     let named = |(keys, operations): (Vec<String>, _)| Partition { name: name(&keys), operations };
     Some(members.into_iter().map(named).collect())

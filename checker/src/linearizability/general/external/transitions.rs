@@ -1,11 +1,11 @@
 //! The cache of an external model's steps within one partition. States are numbered.
 
 use std::ops::Range;
-use std::rc::Rc;
 
 use rustc_hash::FxHashMap;
 
 use crate::history::History;
+use crate::history::names::Names;
 use crate::linearizability::budget::{Ended, Meter};
 use crate::model::{ExternalModel, operation_json};
 
@@ -24,8 +24,7 @@ const ENTRY_BYTES: usize = 64;
 pub(super) struct Transitions<'a> {
     history: &'a History,
     model: &'a mut dyn ExternalModel,
-    states: Vec<Rc<str>>,
-    numbers: FxHashMap<Rc<str>, u32>,
+    states: Names,
     /// For a state and the index of an operation, its part of `successors`.
     known: FxHashMap<(u32, u32), Range<usize>>,
     successors: Vec<u32>,
@@ -41,8 +40,7 @@ impl<'a> Transitions<'a> {
         let mut transitions = Transitions {
             history,
             model,
-            states: Vec::new(),
-            numbers: FxHashMap::default(),
+            states: Names::default(),
             known: FxHashMap::default(),
             successors: Vec::new(),
             state_bytes: 0,
@@ -64,7 +62,8 @@ impl<'a> Transitions<'a> {
             let history = self.history;
             let json = |&index: &u32| operation_json(history, &history.operations[index as usize]);
             let texts: Vec<String> = batch.iter().map(json).collect();
-            let answers = self.model.next_states(&self.states[state as usize], &texts);
+            let current = self.states.get(state as usize).expect("the state is interned");
+            let answers = self.model.next_states(current, &texts);
             let answers = answers.filter(|all| all.len() == batch.len()).ok_or(Ended::Stopped)?;
             for (&operation, states) in batch.iter().zip(answers) {
                 let start = self.successors.len();
@@ -86,7 +85,7 @@ impl<'a> Transitions<'a> {
     }
 
     pub(super) fn text(&self, state: u32) -> &str {
-        &self.states[state as usize]
+        self.states.get(state as usize).expect("the state is interned")
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -94,13 +93,11 @@ impl<'a> Transitions<'a> {
     }
 
     fn number(&mut self, state: &str) -> u32 {
-        if let Some(&number) = self.numbers.get(state) {
-            return number;
+        let n_known = self.states.len();
+        let number = self.states.intern(state);
+        if number == n_known {
+            self.state_bytes += state.len() + 2 * ENTRY_BYTES;
         }
-        let (state, number) = (Rc::<str>::from(state), self.states.len() as u32);
-        self.state_bytes += state.len() + 2 * ENTRY_BYTES;
-        self.states.push(state.clone());
-        self.numbers.insert(state, number);
-        number
+        number as u32
     }
 }
