@@ -30,6 +30,7 @@ pub mod linearizability;
 pub mod model;
 pub mod online;
 pub mod parallel;
+mod scanner;
 pub mod seconds;
 pub mod siblings;
 pub mod sorting;

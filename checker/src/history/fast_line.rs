@@ -1,9 +1,9 @@
 //! A line of a client's operation as our recorder spells it, read by hand.
 
-use super::cursor::{Cursor, Span};
 use super::event::EventType;
 use super::line::{Actor, Json, Line, Text};
 use super::values::ValueId;
+use crate::scanner::{Cursor, Span};
 
 /// What [`Line`] holds, as places in the bytes it was read from.
 #[derive(Debug, Clone, Copy)]
@@ -96,7 +96,7 @@ fn value(cursor: &mut Cursor<'_>) -> Option<FastValue> {
         return Some(FastValue::Known(ValueId::NULL));
     }
     let place = cursor.place();
-    if let Some(value) = cursor.integer() {
+    if let Some(value) = cursor.integer().and_then(ValueId::of_integer) {
         // `1` may be the begin of `1.5`.
         if matches!(cursor.peek()?, b',' | b'}') {
             return Some(FastValue::Known(value));

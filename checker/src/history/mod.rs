@@ -34,7 +34,6 @@ pub(crate) mod annotations;
 pub mod binary;
 pub mod build;
 pub(crate) mod chunks;
-pub(crate) mod cursor;
 pub mod error;
 pub mod event;
 pub(crate) mod extra_fields;

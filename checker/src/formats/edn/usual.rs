@@ -6,6 +6,7 @@
 
 use crate::history::event::EventType;
 use crate::history::values::{ValueId, ValueTable};
+use crate::scanner;
 
 /// What such an operation says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,9 +25,6 @@ pub(in crate::formats) struct Usual<'a> {
 /// Deepest nesting of a value.
 const DEPTH_MAX: usize = 4;
 
-/// Most digits of a number: it fits 63 bits with room to spare.
-const DIGITS_MAX: usize = 18;
-
 impl Usual<'_> {
     /// The operation that these bytes begin with, and how many of them it takes; there is no line
     /// end among them. Values are looked up in the table, and added to it.
@@ -34,7 +32,7 @@ impl Usual<'_> {
         bytes: &'a [u8],
         values: &mut ValueTable,
     ) -> Option<(Usual<'a>, usize)> {
-        let mut cursor = Cursor { bytes, place: 0 };
+        let mut cursor = Cursor(scanner::Cursor::new(bytes, 0));
         cursor.byte(b'{')?;
         let (mut index, mut time_ns, mut kind, mut process, mut f, mut key, mut value) =
             (None, None, None, None, None, None, None);
@@ -71,118 +69,74 @@ impl Usual<'_> {
             return None;
         }
         let usual = Usual { index, time_ns, kind: kind?, process: process?, f, key, value };
-        Some((usual, cursor.place))
+        Some((usual, cursor.0.place()))
     }
 }
 
-struct Cursor<'a> {
-    bytes: &'a [u8],
-    place: usize,
-}
+/// Reads the EDN tokens of an operation, each of which must be followed by a delimiter.
+struct Cursor<'a>(scanner::Cursor<'a>);
 
 impl<'a> Cursor<'a> {
-    fn peek(&self) -> Option<u8> {
-        self.bytes.get(self.place).copied()
-    }
-
     fn byte(&mut self, expected: u8) -> Option<()> {
-        (self.peek()? == expected).then(|| self.place += 1)
+        self.0.literal(&[expected])
     }
 
     fn skip_blank(&mut self) {
-        while let Some(b' ' | b',') = self.peek() {
-            self.place += 1;
-        }
-    }
-
-    fn word(&mut self) -> &'a [u8] {
-        let begin = self.place;
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-        while self.peek().is_some_and(is_plain) {
-            self.place += 1;
-        }
-        &self.bytes[begin..self.place]
+        self.0.take_while(|byte| matches!(byte, b' ' | b','));
     }
 
     /// Whether a token ends here.
     fn at_end(&self) -> Option<()> {
-        matches!(self.peek()?, b' ' | b',' | b'}' | b']').then_some(())
+        matches!(self.0.peek()?, b' ' | b',' | b'}' | b']').then_some(())
     }
 
     fn keyword(&mut self) -> Option<&'a [u8]> {
         self.byte(b':')?;
-        let word = self.word();
-        self.at_end()?;
-        (word.first()?.is_ascii_alphabetic()).then_some(word)
+        self.0.symbol().filter(|_| self.at_end().is_some())
     }
 
     fn number(&mut self) -> Option<u64> {
-        let begin = self.place;
-        let mut number = 0_u64;
-        while let Some(digit @ b'0'..=b'9') = self.peek() {
-            if self.place - begin == DIGITS_MAX {
-                return None;
-            }
-            number = number * 10 + u64::from(digit - b'0');
-            self.place += 1;
-        }
-        self.at_end()?;
-        // A number that begins with 0 may be one of another base.
-        let length = self.place - begin;
-        (length == 1 || (length > 1 && self.bytes[begin] != b'0')).then_some(number)
+        self.0.number().filter(|_| self.at_end().is_some())
     }
 
     /// A text without escapes, with its quotes: so it is JSON as well.
     fn text(&mut self) -> Option<&'a str> {
-        let begin = self.place;
+        let rest = self.0.rest();
         self.byte(b'"')?;
-        while !matches!(self.peek()?, b'"') {
-            matches!(self.peek()?, b' '..=b'~').then_some(())?;
-            (self.peek()? != b'\\').then_some(())?;
-            self.place += 1;
-        }
-        self.place += 1;
+        let text =
+            self.0.take_while(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\'));
+        self.byte(b'"')?;
         self.at_end()?;
-        std::str::from_utf8(&self.bytes[begin..self.place]).ok()
+        std::str::from_utf8(&rest[..text.len() + 2]).ok()
     }
 
     /// A key whose name is how it is spelled: a number, or a text that looks like a number or a
     /// keyword and so keeps its quotes.
     fn key(&mut self) -> Option<&'a str> {
-        let begin = self.place;
-        if self.peek()? != b'"' {
+        if self.0.peek()? != b'"' {
+            let rest = self.0.rest();
             self.number()?;
-            return std::str::from_utf8(&self.bytes[begin..self.place]).ok();
+            return std::str::from_utf8(&rest[..rest.len() - self.0.rest().len()]).ok();
         }
         let text = self.text()?;
-        let mut name = Cursor { bytes: text.as_bytes(), place: 1 };
-        let word = name.word();
-        let is_number = word.iter().all(u8::is_ascii_digit)
-            && (word.len() == 1 || word.first() != Some(&b'0'))
-            && word.len() <= DIGITS_MAX;
-        let is_whole = !word.is_empty() && word.len() + 2 == text.len();
-        (is_whole && (is_number || word[0].is_ascii_alphabetic())).then_some(text)
+        let mut name = scanner::Cursor::new(text.as_bytes(), 1);
+        let is_plain = name.number().is_some() || name.symbol().is_some();
+        (is_plain && name.rest() == b"\"").then_some(text)
     }
 
     fn value(&mut self, values: &mut ValueTable, depth: usize) -> Option<ValueId> {
-        match self.peek()? {
-            b'0'..=b'9' => ValueId::of_integer(self.number()?.cast_signed()),
-            b'-' => {
-                self.place += 1;
-                ValueId::of_integer(-self.number()?.cast_signed())
+        match self.0.peek()? {
+            b'0'..=b'9' | b'-' => {
+                ValueId::of_integer(self.0.integer().filter(|_| self.at_end().is_some())?)
             }
-            b'n' => {
-                let is_nil = self.word() == b"nil";
-                self.at_end()?;
-                is_nil.then_some(ValueId::NULL)
-            }
+            b'n' => self.0.literal(b"nil").and_then(|()| self.at_end()).map(|()| ValueId::NULL),
             b':' => {
                 let word = std::str::from_utf8(self.keyword()?).ok()?;
                 values.intern(&format!("\":{word}\"")).ok()
             }
             b'"' => values.intern(self.text()?).ok(),
             b'[' if depth < DEPTH_MAX => {
-                self.place += 1;
+                self.0.skip(1);
                 self.skip_blank();
                 let first = self.value(values, depth + 1)?;
                 self.skip_blank();

@@ -14,6 +14,7 @@ use crate::formats::text::whole;
 use crate::history::History;
 use crate::history::operation::{Function, Operation, Outcome};
 use crate::history::values::{Entry, ValueId};
+use crate::scanner::text_length;
 
 /// Whether two spellings are one value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -186,27 +187,13 @@ fn items(text: &str, take: &mut dyn FnMut(&str)) {
     while let Some(begin) = rest.find(|c: char| !"[]{},: ".contains(c)) {
         let item = &rest[begin..];
         let end = if item.starts_with('"') {
-            text_length(item)
+            text_length(item.as_bytes()).unwrap_or(item.len())
         } else {
             item.find(|c: char| "[]{},: ".contains(c)).unwrap_or(item.len())
         };
         take(&item[..end]);
         rest = &item[end..];
     }
-}
-
-/// The length of the string that begins here.
-fn text_length(text: &str) -> usize {
-    let bytes = text.as_bytes();
-    let mut place = 1;
-    while let Some(stop) = memchr::memchr2(b'"', b'\\', bytes.get(place..).unwrap_or_default()) {
-        place += stop + 1;
-        if bytes[place - 1] == b'"' {
-            return place;
-        }
-        place += 1;
-    }
-    text.len()
 }
 
 /// The integer or truth value that a string holds, spelled as itself. White space around it is the
@@ -274,7 +261,7 @@ pub(super) fn plain(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text.as_str();
     while let Some(begin) = rest.find('"') {
-        let length = text_length(&rest[begin..]);
+        let length = text_length(&rest.as_bytes()[begin..]).unwrap_or(rest.len() - begin);
         let item = &rest[begin..begin + length];
         let behind = &rest[begin + length..];
         out.push_str(&rest[..begin]);

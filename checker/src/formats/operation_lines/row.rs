@@ -5,11 +5,11 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Number;
 use serde_json::value::RawValue;
 
-use crate::history::cursor::{Cursor, Span};
 use crate::history::line::{Actor, Text};
 use crate::history::operation::{Function, NEVER_NS, Operation, Outcome};
 use crate::history::pairing::TIME_NS_MAX;
 use crate::history::values::ValueId;
+use crate::scanner::{Cursor, Span};
 
 /// A line of the usual spelling with which nothing is wrong in itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -133,15 +133,15 @@ fn arg(cursor: &mut Cursor<'_>, f: Function) -> Option<(ValueId, ValueId)> {
     match cursor.peek()? {
         b'[' if f == Function::Cas => {
             cursor.literal(b"[")?;
-            let expected = cursor.integer()?;
+            let expected = ValueId::of_integer(cursor.integer()?)?;
             cursor.literal(b",")?;
-            let new = cursor.integer()?;
+            let new = ValueId::of_integer(cursor.integer()?)?;
             cursor.literal(b"]")?;
             Some((new, expected))
         }
         _ if f == Function::Cas => None,
         b'n' => cursor.literal(b"null").map(|()| (ValueId::NULL, ValueId::NONE)),
-        _ => Some((cursor.integer()?, ValueId::NONE)),
+        _ => Some((ValueId::of_integer(cursor.integer()?)?, ValueId::NONE)),
     }
 }
 
@@ -155,7 +155,7 @@ fn res(cursor: &mut Cursor<'_>, f: Function) -> Option<(ValueId, Option<bool>)> 
         b'f' if f == Function::Cas => {
             cursor.literal(b"false").map(|()| (ValueId::NULL, Some(false)))
         }
-        _ => Some((cursor.integer()?, None)),
+        _ => Some((ValueId::of_integer(cursor.integer()?)?, None)),
     }
 }
 

@@ -10,6 +10,7 @@ use super::{Findings, read_more};
 use crate::formats::edn::reader::{Item, Reader};
 use crate::history::CutLine;
 use crate::history::read::LINE_BYTES_MAX;
+use crate::scanner::text_length;
 
 /// A source of EDN that ends where its last whole form ends.
 pub(super) struct Forms<S> {
@@ -160,18 +161,6 @@ impl<S: Read> Read for Forms<S> {
         into[..count].copy_from_slice(&self.input[self.given..][..count]);
         self.given += count;
         Ok(count)
-    }
-}
-
-/// The length of the string that begins here, with its quotes; `None` if it does not end.
-fn text_length(bytes: &[u8]) -> Option<usize> {
-    let mut place = 1;
-    loop {
-        place += memchr::memchr2(b'"', b'\\', bytes.get(place..)?)? + 1;
-        if bytes[place - 1] == b'"' {
-            return Some(place);
-        }
-        place += 1;
     }
 }
 

@@ -1,7 +1,7 @@
 //! A line with one event of a feed in the usual spelling, read by hand.
 
 use super::{Content, Feeds, Item, What, short};
-use crate::history::cursor::{Cursor, Span};
+use crate::scanner::{Cursor, Span};
 
 /// One event, with its texts as positions in the bytes that it was read from.
 #[derive(Debug, Clone, Copy)]

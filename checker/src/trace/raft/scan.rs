@@ -8,6 +8,8 @@ use std::borrow::Cow;
 
 use serde::de::IgnoredAny;
 
+use crate::scanner::Cursor;
+
 /// One value. Lists and objects stay text until somebody asks.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Value<'a> {
@@ -23,7 +25,7 @@ pub(super) enum Value<'a> {
 /// Walks through the fields of one line.
 pub(super) struct Fields<'a> {
     line: &'a str,
-    place: usize,
+    cursor: Cursor<'a>,
     is_first: bool,
 }
 
@@ -34,7 +36,7 @@ impl<'a> Fields<'a> {
     /// The fields of a line, which is one object and nothing else.
     pub(super) fn of(line: &'a [u8]) -> Result<Fields<'a>, Refusal> {
         let line = std::str::from_utf8(line).map_err(|_| "the line is not valid UTF-8")?;
-        let mut fields = Fields { line, place: 0, is_first: true };
+        let mut fields = Fields { line, cursor: Cursor::new(line.as_bytes(), 0), is_first: true };
         fields.skip_space();
         if fields.take(b'{') { Ok(fields) } else { Err("expected a JSON object") }
     }
@@ -44,7 +46,7 @@ impl<'a> Fields<'a> {
         self.skip_space();
         if self.take(b'}') {
             self.skip_space();
-            return if self.place == self.line.len() {
+            return if self.cursor.rest().is_empty() {
                 Ok(None)
             } else {
                 Err("unexpected characters after the JSON object")
@@ -57,7 +59,7 @@ impl<'a> Fields<'a> {
             self.skip_space();
         }
         self.is_first = false;
-        if self.peek() != Some(b'"') {
+        if self.cursor.peek() != Some(b'"') {
             return Err("expected a field name");
         }
         let name = self.text()?;
@@ -70,45 +72,34 @@ impl<'a> Fields<'a> {
     }
 
     fn value(&mut self) -> Result<Value<'a>, Refusal> {
-        match self.peek() {
+        match self.cursor.peek() {
             Some(b'"') => Ok(Value::Text(self.text()?)),
             Some(b'0'..=b'9' | b'-') => self.number(),
-            Some(b't') => self.word("true", Value::Bool(true)),
-            Some(b'f') => self.word("false", Value::Bool(false)),
-            Some(b'n') => self.word("null", Value::Null),
+            Some(b't') if self.cursor.literal(b"true").is_some() => Ok(Value::Bool(true)),
+            Some(b'f') if self.cursor.literal(b"false").is_some() => Ok(Value::Bool(false)),
+            Some(b'n') if self.cursor.literal(b"null").is_some() => Ok(Value::Null),
             Some(b'[' | b'{') => self.nested(),
             _ => Err("expected a value"),
         }
     }
 
-    fn word(&mut self, word: &str, value: Value<'a>) -> Result<Value<'a>, Refusal> {
-        if self.line[self.place..].starts_with(word) {
-            self.place += word.len();
-            Ok(value)
-        } else {
-            Err("expected a value")
-        }
-    }
-
     /// A text between quotes, at which the place stands.
     fn text(&mut self) -> Result<Cow<'a, str>, Refusal> {
-        let bytes = self.line.as_bytes();
-        let begin = self.place + 1;
-        let mut end = begin;
+        self.cursor.skip(1);
+        let begin = self.cursor.place();
         let mut is_plain = true;
         loop {
-            match bytes.get(end) {
-                Some(b'"') => break,
-                Some(b'\\') => {
-                    is_plain = false;
-                    end += 2;
-                }
-                Some(0..=0x1f) => return Err("a string contains a control character"),
-                Some(_) => end += 1,
-                None => return Err("unterminated string"),
+            self.cursor.take_while(|byte| !matches!(byte, b'"' | b'\\' | 0..=0x1f));
+            match self.cursor.rest() {
+                [b'"', ..] => break,
+                [b'\\', _, ..] => self.cursor.skip(2),
+                [0..=0x1f, ..] => return Err("a string contains a control character"),
+                _ => return Err("unterminated string"),
             }
+            is_plain = false;
         }
-        self.place = end + 1;
+        let end = self.cursor.place();
+        self.cursor.skip(1);
         if is_plain {
             return Ok(Cow::Borrowed(&self.line[begin..end]));
         }
@@ -119,43 +110,28 @@ impl<'a> Fields<'a> {
     }
 
     fn number(&mut self) -> Result<Value<'a>, Refusal> {
-        let bytes = self.line.as_bytes();
-        let begin = self.place;
-        let mut whole = Some(0u64);
-        while let Some(digit @ b'0'..=b'9') = bytes.get(self.place) {
-            whole =
-                whole.and_then(|whole| whole.checked_mul(10)?.checked_add(u64::from(digit - b'0')));
-            self.place += 1;
+        let begin = self.cursor.place();
+        let is_part = |byte: u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
+        if let Some(whole) = self.cursor.number()
+            && !self.cursor.peek().is_some_and(is_part)
+        {
+            return Ok(Value::Number(whole));
         }
-        let is_whole = !matches!(bytes.get(self.place), Some(b'-' | b'+' | b'.' | b'e' | b'E'));
-        let n_digits = self.place - begin;
-        match whole {
-            Some(whole) if is_whole && n_digits > 0 && (n_digits == 1 || bytes[begin] != b'0') => {
-                Ok(Value::Number(whole))
-            }
-            _ => self.other_number(begin),
-        }
-    }
-
-    fn other_number(&mut self, begin: usize) -> Result<Value<'a>, Refusal> {
-        let is_part = |byte: &u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
-        self.place =
-            begin + self.line.as_bytes()[begin..].iter().take_while(|byte| is_part(byte)).count();
-        let text = &self.line[begin..self.place];
+        self.cursor.take_while(is_part);
+        let text = &self.line[begin..self.cursor.place()];
         match serde_json::from_str::<serde_json::Number>(text) {
-            Ok(_) => Ok(Value::OtherNumber(text)),
+            Ok(number) => Ok(number.as_u64().map_or(Value::OtherNumber(text), Value::Number)),
             Err(_) => Err("invalid number"),
         }
     }
 
     /// A list or an object with all that is in it.
     fn nested(&mut self) -> Result<Value<'a>, Refusal> {
-        let bytes = self.line.as_bytes();
-        let begin = self.place;
+        let begin = self.cursor.place();
         let mut depth = 0usize;
         let mut is_simple = true;
         loop {
-            match bytes.get(self.place) {
+            match self.cursor.peek() {
                 Some(b'"') => {
                     self.text()?;
                     is_simple = false;
@@ -170,12 +146,12 @@ impl<'a> Fields<'a> {
                 Some(_) => {}
                 None => return Err("unterminated array or object"),
             }
-            self.place += 1;
+            self.cursor.skip(1);
             if depth == 0 {
                 break;
             }
         }
-        let text = &self.line[begin..self.place];
+        let text = &self.line[begin..self.cursor.place()];
         // A pair of numbers is what most lists are, and whoever asks for it reads it strictly.
         if is_simple && pair(text).is_some() || serde_json::from_str::<IgnoredAny>(text).is_ok() {
             Ok(Value::Nested(text))
@@ -184,20 +160,12 @@ impl<'a> Fields<'a> {
         }
     }
 
-    fn peek(&self) -> Option<u8> {
-        self.line.as_bytes().get(self.place).copied()
-    }
-
     fn take(&mut self, byte: u8) -> bool {
-        let is_there = self.peek() == Some(byte);
-        self.place += usize::from(is_there);
-        is_there
+        self.cursor.literal(&[byte]).is_some()
     }
 
     fn skip_space(&mut self) {
-        while let Some(b' ' | b'\t' | b'\r' | b'\n') = self.peek() {
-            self.place += 1;
-        }
+        self.cursor.take_while(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n'));
     }
 }
 

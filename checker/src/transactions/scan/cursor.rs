@@ -5,9 +5,7 @@
 //! files and compares them.
 
 use super::Value;
-
-/// Longest whole number in digits: it fits 63 bits with room to spare.
-const DIGITS_MAX: usize = 18;
+use crate::scanner::{self, text_length};
 
 pub(super) struct Cursor<'b> {
     pub(super) bytes: &'b [u8],
@@ -69,34 +67,25 @@ impl<'b> Cursor<'b> {
         self.next().is_none()
     }
 
+    /// Reads one token at the current position with the shared scanner.
+    #[inline]
+    fn token<T>(&mut self, read: impl FnOnce(&mut scanner::Cursor<'b>) -> Option<T>) -> Option<T> {
+        let mut cursor = scanner::Cursor::new(self.bytes, self.at);
+        let token = read(&mut cursor)?;
+        self.at = cursor.place();
+        Some(token)
+    }
+
     /// A text without escapes, behind its first quote.
     #[inline]
     fn text(&mut self) -> Option<&'b [u8]> {
-        let rest = &self.bytes[self.at..];
-        let (mut length, mut bits) = (0, 0);
-        let end = loop {
-            let byte = *rest.get(length)?;
-            if byte == b'"' || byte == b'\\' || byte < 0x20 {
-                break byte;
-            }
-            bits |= byte;
-            length += 1;
-        };
-        self.at += length + 1;
-        let text = &rest[..length];
-        let is_text = bits < 0x80 || std::str::from_utf8(text).is_ok();
-        (end == b'"' && is_text).then_some(text)
+        self.token(scanner::Cursor::text_bytes)
     }
 
     /// A keyword behind its colon, or a symbol.
     #[inline]
     fn symbol(&mut self) -> Option<&'b [u8]> {
-        let rest = &self.bytes[self.at..];
-        let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-        let length = rest.iter().position(|byte| !is_plain(byte)).unwrap_or(rest.len());
-        self.at += length;
-        self.ends_here()?;
-        rest[..length].first()?.is_ascii_alphabetic().then_some(&rest[..length])
+        self.token(scanner::Cursor::symbol).filter(|_| self.ends_here().is_some())
     }
 
     /// Whether a word may end here.
@@ -120,16 +109,7 @@ impl<'b> Cursor<'b> {
     /// A whole number.
     #[inline]
     pub(super) fn number(&mut self) -> Option<u64> {
-        let (mut number, begin) = (0_u64, self.at);
-        while let Some(digit @ b'0'..=b'9') = self.bytes.get(self.at) {
-            number = number.wrapping_mul(10).wrapping_add(u64::from(digit - b'0'));
-            self.at += 1;
-        }
-        self.ends_here()?;
-        let length = self.at - begin;
-        // With a zero before it, it is an error in JSON and has another base in EDN.
-        let is_usual = length == 1 || (self.bytes[begin] != b'0' && length <= DIGITS_MAX);
-        (length > 0 && is_usual).then_some(number)
+        self.token(scanner::Cursor::number).filter(|_| self.ends_here().is_some())
     }
 
     #[inline]
@@ -206,15 +186,7 @@ impl<'b> Cursor<'b> {
             match rest[length] {
                 b'[' | b'{' | b'(' => depth += 1,
                 b']' | b'}' | b')' => depth = depth.checked_sub(1)?,
-                b'"' => loop {
-                    let rest = self.bytes.get(self.at..)?;
-                    let length = memchr::memchr2(b'"', b'\\', rest)?;
-                    self.at += length + 1;
-                    if rest[length] == b'"' {
-                        break;
-                    }
-                    self.at += 1;
-                },
+                b'"' => self.at += text_length(&rest[length..])? - 1,
                 // A character of EDN may be a bracket, and a comment may hold one.
                 _ => return None,
             }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use super::lines::colour;
 use super::numbers::{fraction, whole};
+use crate::scanner::text_length;
 
 /// What is known of an object whose begin was read.
 #[derive(Debug, Clone, Default)]
@@ -90,7 +91,7 @@ impl Scan {
             let rest = &object[place..];
             let length = match byte {
                 b'"' => {
-                    let length = text_length(rest);
+                    let length = text_length(rest).unwrap_or(rest.len());
                     if depth == 1 && rest[length..].trim_ascii_start().starts_with(b":") {
                         name = &rest[..length];
                     }
@@ -133,17 +134,4 @@ impl Scan {
         }
         Cow::Owned(out)
     }
-}
-
-/// The length of the string that begins here, with its quotes; of all there is if it does not end.
-fn text_length(bytes: &[u8]) -> usize {
-    let mut place = 1;
-    while let Some(stop) = bytes.get(place..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
-        place += stop + 1;
-        if bytes[place - 1] == b'"' {
-            return place;
-        }
-        place += 1;
-    }
-    bytes.len()
 }

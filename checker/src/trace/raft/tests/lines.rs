@@ -182,3 +182,14 @@ fn hostile_numbers_do_no_harm() {
         }
     }
 }
+
+#[test]
+fn integers_too_long_for_the_fast_path_are_still_integers() {
+    for number in [10_u64.pow(18) - 1, 10_u64.pow(18), u64::MAX] {
+        let line = format!(r#"{{"n":{number}}}"#);
+        let field = Fields::of(line.as_bytes()).unwrap().next().unwrap();
+        assert_eq!(field, Some(("n".into(), Scanned::Number(number))));
+    }
+    let field = Fields::of(br#"{"n":18446744073709551616}"#).unwrap().next().unwrap();
+    assert_eq!(field, Some(("n".into(), Scanned::OtherNumber("18446744073709551616"))));
+}

@@ -1,11 +1,10 @@
-//! Lines of the usual spelling, read by hand.
+//! This module scans numbers, strings and symbols in bytes, for the fast paths of all readers.
 //!
-//! Whatever is spelled otherwise is answered with `None` and left to serde, whose word is law: a
-//! test holds that both say the same of every line that is read here.
+//! It accepts only the common spelling of each token, on which JSON and EDN agree. For any other
+//! spelling it returns `None`, and the caller falls back to a general parser. The tests of each
+//! reader check that its fast path and the general parser give the same result.
 
 use serde_json::value::RawValue;
-
-use super::values::ValueId;
 
 /// Where a text stands among the bytes that it was read from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,13 +58,42 @@ impl<'a> Cursor<'a> {
     }
 
     #[inline]
-    pub(super) fn go_back_to(&mut self, place: usize) {
+    pub(crate) fn go_back_to(&mut self, place: usize) {
         self.rest = &self.all[place..];
     }
 
     #[inline]
     pub(crate) fn peek(&self) -> Option<u8> {
         self.rest.first().copied()
+    }
+
+    /// Returns the bytes that have not been consumed yet.
+    #[inline]
+    pub(crate) fn rest(&self) -> &'a [u8] {
+        self.rest
+    }
+
+    /// Consumes `n_bytes` bytes, which the caller has already examined.
+    #[inline]
+    pub(crate) fn skip(&mut self, n_bytes: usize) {
+        self.rest = &self.rest[n_bytes..];
+    }
+
+    /// Consumes and returns the longest prefix whose bytes all satisfy `accepts`.
+    #[inline]
+    pub(crate) fn take_while(&mut self, accepts: impl Fn(u8) -> bool) -> &'a [u8] {
+        let length = self.rest.iter().position(|byte| !accepts(*byte)).unwrap_or(self.rest.len());
+        let (taken, rest) = self.rest.split_at(length);
+        self.rest = rest;
+        taken
+    }
+
+    /// Consumes a symbol: an ASCII letter followed by any letters, digits, `-` and `_`.
+    #[inline]
+    pub(crate) fn symbol(&mut self) -> Option<&'a [u8]> {
+        let symbol =
+            self.take_while(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
+        symbol.first()?.is_ascii_alphabetic().then_some(symbol)
     }
 
     #[inline]
@@ -118,20 +146,27 @@ impl<'a> Cursor<'a> {
         Some(number)
     }
 
-    /// An integer that is a value by itself.
+    /// Consumes a [`number`](Self::number) with an optional minus sign.
     #[inline]
-    pub(crate) fn integer(&mut self) -> Option<ValueId> {
+    pub(crate) fn integer(&mut self) -> Option<i64> {
         let negative = self.peek()? == b'-';
         if negative {
             self.rest = &self.rest[1..];
         }
         let number = i64::try_from(self.number()?).ok()?;
-        ValueId::of_integer(if negative { -number } else { number })
+        Some(if negative { -number } else { number })
     }
 
     /// A text without escapes, behind its first quotation mark; the last one is passed.
     #[inline]
     pub(crate) fn text(&mut self) -> Option<Span> {
+        let begin = self.place();
+        Span::new(begin, begin + self.text_bytes()?.len())
+    }
+
+    /// Consumes a string as [`text`](Self::text) does, and returns its bytes, which are UTF-8.
+    #[inline]
+    pub(crate) fn text_bytes(&mut self) -> Option<&'a [u8]> {
         let (mut length, mut bits) = (0, 0);
         loop {
             let byte = *self.rest.get(length)?;
@@ -145,13 +180,12 @@ impl<'a> Cursor<'a> {
         if bits >= 0x80 {
             std::str::from_utf8(text).ok()?;
         }
-        let begin = self.place();
         self.rest = tail.strip_prefix(b"\"")?;
-        Span::new(begin, begin + length)
+        Some(text)
     }
 
     /// Any JSON value, looked at by serde.
-    pub(super) fn any_value(&mut self) -> Option<Span> {
+    pub(crate) fn any_value(&mut self) -> Option<Span> {
         // serde would pass over white space before it.
         if self.peek()?.is_ascii_whitespace() {
             return None;
@@ -161,6 +195,20 @@ impl<'a> Cursor<'a> {
         let begin = self.place();
         self.rest = &self.rest[length..];
         Span::new(begin, begin + length)
+    }
+}
+
+/// Returns the length of the string at the start of `bytes`, including both quotation marks, or
+/// `None` if the string is unterminated. Escape sequences are skipped without being validated.
+#[inline]
+pub(crate) fn text_length(bytes: &[u8]) -> Option<usize> {
+    let mut place = 1;
+    loop {
+        place += memchr::memchr2(b'"', b'\\', bytes.get(place..)?)? + 1;
+        if bytes[place - 1] == b'"' {
+            return Some(place);
+        }
+        place += 1;
     }
 }
 
