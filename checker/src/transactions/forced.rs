@@ -1,7 +1,7 @@
 //! Refutes a level where there are too many transactions to try all orders: it derives which one
 //! must commit before which, until one must commit before itself.
 //!
-//! Each rule is a clause of the [`definition`](super::definition), so a cycle is a proof. It shares
+//! Each rule is a clause of the definition in `open::definition`, so a cycle is a proof. It shares
 //! no code with the judge, whose witnesses it verifies.
 
 use rustc_hash::FxHashMap;

@@ -24,15 +24,14 @@
 //! [`data`] keeps names as numbers and lists as lengths. `facts` says which write each read saw,
 //! and what is known of the order of writes. `edges` turns a level into points that must come one
 //! after the other. A list shows its order, so a circle decides; where the order is open, `search`
-//! looks for one. `witness` leaves out transactions while the level stays broken, and `definition`
-//! tries all orders of what is left.
+//! looks for one. `witness` leaves out transactions while the level stays broken, and
+//! `open::definition` tries all orders of what is left.
 //!
 //! Where values return, or steps are more than reads, writes and appends, `open` makes such a
 //! history of it first.
 
 mod circle;
 pub mod data;
-mod definition;
 mod edges;
 mod effort;
 mod elements;

@@ -2,16 +2,16 @@
 //!
 //! A level that holds is proved by an order: the transactions run one after the other, and each
 //! read must see what the level shows there. A broken one is proved by a few transactions of which
-//! [`definition`](super::definition) tries all orders. Of more, [`forced`] derives a cycle.
+//! [`holds_by_definition`] tries all orders. Of more, [`forced`] derives a cycle.
 
 use serde::{Deserialize, Serialize};
 
 use super::Levels;
 use super::data::{Key, Outcome, Step, Transactions, Value};
-use super::definition;
 use super::facts::Facts;
 use super::forced;
 use super::level::{Isolation, Level, Order};
+use super::open::holds_by_definition;
 use super::open::replay::can_replay;
 use super::part::part;
 use super::ruling::Ruling;
@@ -19,6 +19,9 @@ use super::start::starts;
 use super::times::Recent;
 use super::visible::visible;
 use super::writers::Writers;
+
+/// With more transactions than this, trying all orders takes too long.
+const MOST: usize = 8;
 
 /// The proof of one level.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,7 +109,7 @@ pub(super) fn replay(all: &Transactions, proof: &LevelProof) -> Result<(Level, b
             }
             let part = part(all, &Writers::of(all), transactions)
                 .map_err(|error| NotProved(error.to_string()))?;
-            if transactions.len() > definition::MOST {
+            if transactions.len() > MOST {
                 let many = transactions.len();
                 let open = || {
                     NotProved(format!(
@@ -115,7 +118,7 @@ pub(super) fn replay(all: &Transactions, proof: &LevelProof) -> Result<(Level, b
                 };
                 return forced::has_cycle(&part, level).then_some((level, false)).ok_or_else(open);
             }
-            if definition::holds(&part, level) {
+            if holds_by_definition(&part, level) {
                 return Err(NotProved(format!(
                     "the proof's transactions have an order that satisfies {level}"
                 )));

@@ -6,9 +6,9 @@
 use rustc_hash::FxHashSet;
 
 use super::data::{Key, Outcome, Step, Transactions, Value};
-use super::definition;
 use super::facts::Facts;
 use super::level::Level;
+use super::open::holds_by_definition;
 use super::part::part;
 use super::ruling::{Ruling, ruling};
 use super::writers::Writers;
@@ -28,7 +28,7 @@ pub(super) fn is_broken_anyway(all: &Transactions, level: Level, budget: &mut u6
         return true;
     }
     if all.len() <= TRIED_MAX {
-        return !definition::holds(all, level);
+        return !holds_by_definition(all, level);
     }
     let others: Vec<u32> = (0..all.len() as u32).filter(|place| !retried.contains(place)).collect();
     let Ok(others) = part(all, &Writers::of(all), &others) else { return false };

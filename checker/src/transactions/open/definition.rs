@@ -1,16 +1,32 @@
 //! Every level by its definition, whatever the steps of transactions are: all of them that may have
 //! happened, in all orders, and each read from whichever transaction left what it saw.
 //!
-//! The definitions are those of [`definition`](crate::transactions::definition), which knows reads,
-//! writes and appends of unique values. It takes for ever with more than [`MOST`] transactions.
+//! The definitions are those of Biswas and Enea (2019) for an order of commits: a transaction reads
+//! a key from the last writer before it among those that it sees. Read uncommitted and read
+//! committed are Adya's. Lists must show the appends in the order of commits.
+//!
+//! It takes for ever with more than [`MOST`] transactions.
 
-use super::script::{Act, Held, Script, did_before, may_have_happened};
+use super::script::{Act, Held, Script, did_before, may_have_happened, of_list};
 use crate::transactions::data::{Key, Outcome, Transactions, Value};
 use crate::transactions::effort::Effort;
 use crate::transactions::level::{Isolation, Level, Order};
+use crate::transactions::start::starts;
 
 /// With more transactions than this, trying all orders takes too long.
 pub(super) const MOST: usize = 6;
+
+/// Returns whether `level` holds for a few transactions that only read, write and append unique
+/// values. Initial values are inferred by [`starts`], and timestamps are treated as exact.
+pub(in crate::transactions) fn holds_by_definition(all: &Transactions, level: Level) -> bool {
+    let mut all = all.clone();
+    all.clock_error_ns = 0;
+    let first = starts(&all)
+        .into_iter()
+        .map(|(key, start)| (key, start.value.map_or_else(|| of_list(&start.list), Held::Value)));
+    let script = Script { first: first.collect(), ..Script::of(&all) };
+    holds(&all, &script, level, &mut Effort::endless()) == Some(true)
+}
 
 /// Whether the level holds; `None` if that takes more than `effort` steps.
 pub(super) fn holds(

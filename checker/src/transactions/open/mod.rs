@@ -31,6 +31,7 @@ mod tests;
 mod unsteady;
 mod versions;
 
+pub(super) use self::definition::holds_by_definition;
 pub(super) use self::first::{first_values, reads_too_early, with_elements, without_reads_of};
 pub(super) use self::from_history::of_history;
 pub(super) use self::kinds::first_unappended;

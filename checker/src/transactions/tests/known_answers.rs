@@ -4,9 +4,9 @@ use super::simulated::simulate::{Size, Store, Work, simulate};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::definition;
 use crate::formats::{self, ReadOptions};
 use crate::transactions::data::Transactions;
-use crate::transactions::definition;
 use crate::transactions::facts::Facts;
 use crate::transactions::from_history::of_history;
 use crate::transactions::level::Level;

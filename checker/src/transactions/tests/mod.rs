@@ -4,6 +4,7 @@ mod brute_force;
 mod cases;
 mod damage;
 mod damaged;
+pub(super) mod definition;
 mod doubled;
 mod histories;
 mod known_answers;

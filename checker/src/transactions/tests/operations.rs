@@ -3,12 +3,13 @@
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::definition;
 use crate::formats::{EdnValue, ReadOptions, understand};
 use crate::history::History;
 use crate::history::operation::{Function, Operation, Outcome};
 use crate::judge::{Judgement, Judging, Traces, judge_interpretations_at};
 use crate::transactions::level::{Isolation, Level, Order};
-use crate::transactions::{Levels, Options, definition, of_operations};
+use crate::transactions::{Levels, Options, of_operations};
 use crate::verdict::Verdict::{Invalid, Unknown, Valid};
 
 #[derive(Debug, Clone, Copy)]

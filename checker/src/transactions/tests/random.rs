@@ -3,13 +3,14 @@
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::definition;
 use super::histories::add;
 use crate::transactions::data::{Builder, Ended, Outcome, Transactions};
-use crate::transactions::definition;
 use crate::transactions::facts::Facts;
 use crate::transactions::forced::has_cycle;
 use crate::transactions::level::Level;
 use crate::transactions::levels::Answers;
+use crate::transactions::open::holds_by_definition;
 use crate::transactions::witness::{Proof, proof, witness};
 use crate::transactions::{Levels, Options, replay};
 
@@ -140,8 +141,8 @@ fn every_level_is_what_its_definition_says() {
                 "seed {seed}, {level}\n{text:#?}"
             );
             assert_eq!(
-                answers.holds(level),
-                Some(definition::holds(&all, level)),
+                [answers.holds(level), Some(holds_by_definition(&all, level))],
+                [Some(definition::holds(&all, level)); 2],
                 "seed {seed}, {level}\n{}",
                 text.join("\n")
             );

@@ -3,10 +3,11 @@
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::definition;
 use super::histories::{add, history};
 use crate::transactions::data::{Builder, Ended, Outcome, Transactions};
 use crate::transactions::level::{Isolation, Level, Order};
-use crate::transactions::{Levels, Options, definition, replay};
+use crate::transactions::{Levels, Options, replay};
 
 fn holds(all: &Transactions, level: &str) -> bool {
     let level: Level = level.parse().expect("a level");

@@ -9,10 +9,10 @@ use super::super::levels::judge_up_to;
 use super::super::script::Script;
 use super::history;
 use crate::transactions::data::Transactions;
-use crate::transactions::definition::holds as usual_definition;
 use crate::transactions::effort::Effort;
 use crate::transactions::facts::Facts;
 use crate::transactions::level::Isolation;
+use crate::transactions::tests::definition::holds as usual_definition;
 use crate::transactions::{Level, Levels, Options, replay};
 
 /// What a key is.

@@ -1,16 +1,12 @@
 //! Every level by its definition: all subsets of transactions that may have happened, in all orders.
 //! That takes for ever with more than eight transactions, but it is short enough to be believed. It
-//! proves what breaks a level, and the tests hold the judge against it.
-//!
-//! The definitions are those of Biswas and Enea (2019) for an order of commits: a transaction reads a
-//! key from the last writer before it among those that it sees. Read uncommitted and read committed
-//! are Adya's. Lists must show the appends in the order of commits.
+//! is an independent reference for the checker and for the general definition in `open`.
 
 use rustc_hash::FxHashMap;
 
-use super::data::{Key, Outcome, Packed, Step, Transactions, Value};
-use super::level::{Isolation, Level, Order};
-use super::start::{Start, starts};
+use crate::transactions::data::{Key, Outcome, Packed, Step, Transactions, Value};
+use crate::transactions::level::{Isolation, Level, Order};
+use crate::transactions::start::{Start, starts};
 
 /// One transaction, with the lists that it saw.
 struct One {
@@ -30,7 +26,7 @@ enum Part {
 pub(super) const MOST: usize = 8;
 
 /// Whether the level holds.
-pub(super) fn holds(all: &Transactions, level: Level) -> bool {
+pub(in crate::transactions) fn holds(all: &Transactions, level: Level) -> bool {
     let is_list = |key: Key| {
         !all.lists[key.0 as usize].is_empty() || {
             all.steps
