@@ -22,12 +22,14 @@
 
 pub mod escape;
 mod feeds;
+mod finding;
 pub mod formats;
 pub mod history;
 pub mod invariants;
 pub mod judge;
 pub mod linearizability;
 pub mod model;
+mod model_detection;
 pub mod online;
 pub mod parallel;
 pub mod seconds;

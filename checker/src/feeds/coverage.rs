@@ -6,8 +6,8 @@ use rustc_hash::FxHashMap;
 use super::context::Context;
 use super::written::Match;
 use super::{FEEDS, words};
+use crate::finding::{RuleFinding, vacuous};
 use crate::history::feeds::{Item, What};
-use crate::judge::RuleFinding;
 use crate::verdict::Verdict;
 
 /// A number of events, and the first of them.
@@ -93,7 +93,7 @@ impl<'a> Coverage<'a> {
                 .map(|end| format!("line {}: the subscription was closed: {}", end.line, end.why));
             let remedy =
                 "check that the client subscribes to a change feed and that the workload writes";
-            return Some(crate::judge::account::vacuous(FEEDS, message, remedy).with_evidence(why));
+            return Some(vacuous(FEEDS, message, remedy).with_evidence(why));
         }
         let unknown = |message: String, item: Option<&Item>| {
             let finding = RuleFinding::new(FEEDS, Verdict::Unknown, message);

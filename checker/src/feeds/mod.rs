@@ -42,8 +42,8 @@ use self::known::Known;
 use self::missing::Missing;
 use self::seen::Seen;
 use self::sequence::Shown;
+use crate::finding::{Class, RuleFinding};
 use crate::history::History;
-use crate::judge::{Class, RuleFinding};
 use crate::sorting::LightSort as _;
 use crate::verdict::Verdict;
 

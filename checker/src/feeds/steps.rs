@@ -4,11 +4,12 @@ use std::borrow::Cow;
 
 use rustc_hash::FxHashMap;
 
-use crate::formats::interpret::{Part, REAL_NULL, steps};
 use crate::history::History;
 use crate::history::feeds::{Content, content};
+use crate::history::micro_operations::{Part, steps};
 use crate::history::operation::{MISMATCH, Operation, Outcome};
 use crate::history::parts::PARTS;
+use crate::history::value_text::REAL_NULL;
 use crate::history::values::ValueId;
 
 /// What an operation does to one key.

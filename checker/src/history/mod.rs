@@ -11,6 +11,8 @@
 //! half-open intervals A would precede B and a correct store would be reported. Invocations
 //! therefore sort before completions at equal times (the same example stands in Porcupine's
 //! `model.go`).
+//!
+//! [`formats`]: crate::formats
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -33,6 +35,7 @@ use self::values::{ValueId, ValueTable};
 pub(crate) mod annotations;
 pub mod binary;
 pub mod build;
+pub(crate) mod by_key;
 pub(crate) mod chunks;
 pub(crate) mod cursor;
 pub mod error;
@@ -40,9 +43,11 @@ pub mod event;
 pub(crate) mod extra_fields;
 mod fast_line;
 pub mod feeds;
+pub(crate) mod interval;
 pub(crate) mod line;
 pub mod logged;
 pub mod mark;
+pub(crate) mod micro_operations;
 pub mod moments;
 pub mod names;
 pub mod operation;
@@ -53,6 +58,7 @@ pub mod read;
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
+pub(crate) mod value_text;
 pub mod values;
 pub(crate) mod vocabulary;
 pub mod write;
@@ -297,8 +303,7 @@ fn with_plain_fractions(text: &str) -> Cow<'_, str> {
 
 /// Null stands for the initial value, and `REAL_NULL` for null.
 fn with_initial(text: &str, initial: &str) -> String {
-    let pieces =
-        text.split(crate::formats::interpret::REAL_NULL).map(|it| replace_nulls(it, initial));
+    let pieces = text.split(value_text::REAL_NULL).map(|it| replace_nulls(it, initial));
     pieces.collect::<Vec<_>>().join("null")
 }
 

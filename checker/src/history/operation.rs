@@ -21,7 +21,7 @@ impl KeyId {
     }
 
     /// A number that is never 0.
-    pub(crate) fn number(self) -> u32 {
+    pub(super) fn number(self) -> u32 {
         self.0.get()
     }
 

@@ -72,7 +72,7 @@ impl ValueId {
     }
 
     /// The number behind the id, which only a [`ValueTable`] can tell.
-    pub(crate) fn raw(self) -> i64 {
+    pub(super) fn raw(self) -> i64 {
         self.0
     }
 
@@ -82,7 +82,7 @@ impl ValueId {
     }
 
     /// The place in its table, unless it is its own number.
-    pub(crate) fn place(self) -> Option<usize> {
+    pub(super) fn place(self) -> Option<usize> {
         (self.0 & 1 == 1 && self.0 > 0).then_some((self.0 >> 1) as usize)
     }
 }
@@ -105,9 +105,9 @@ pub struct ValueTable {
     /// Never iterated either.
     pairs: FxHashMap<(ValueId, ValueId), usize>,
     /// Stored here because the released `History` cannot gain a member.
-    pub(crate) extra_fields: Option<Arc<ExtraFields>>,
+    pub(super) extra_fields: Option<Arc<ExtraFields>>,
     /// Stored here for the same reason.
-    pub(crate) annotations: Option<Arc<Annotations>>,
+    pub(super) annotations: Option<Arc<Annotations>>,
 }
 
 impl fmt::Debug for ValueTable {

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::breach::{Words, shown};
 use super::object::{Act, Object};
 use super::{Breach, Exhibit, Rule, Ruling};
-use crate::formats::interpret::number_of;
+use crate::history::value_text::number_of;
 use crate::history::values::ValueId;
 use crate::sorting::LightSort as _;
 

@@ -14,7 +14,7 @@ use super::breach::Words;
 use super::object::{Act, Object};
 use super::{Breach, Exhibit};
 use crate::history::History;
-use crate::linearizability::ByKey;
+use crate::history::by_key::ByKey;
 use crate::model::{Call, Counter, CounterOp, Echoes, Model, Value};
 use crate::sorting::LightSort as _;
 

@@ -4,19 +4,19 @@ use std::borrow::Cow;
 
 use crate::escape::visible;
 use crate::history::History;
+use crate::history::interval::interval;
 use crate::history::operation::{Operation, Outcome};
 use crate::history::values::ValueId;
-use crate::linearizability::general::interval;
 use crate::model::Value;
 
 /// Longest name of a function in a reason, in characters.
 const FUNCTION_CHARS_MAX: usize = 40;
 
 /// The operations of one object.
-pub(super) struct Object<'a> {
-    pub(super) history: &'a History,
+pub(crate) struct Object<'a> {
+    pub(crate) history: &'a History,
     /// Their places in [`History::operations`].
-    pub(super) places: &'a [u32],
+    pub(crate) places: &'a [u32],
 }
 
 /// An operation that happened or may have happened.
@@ -166,7 +166,7 @@ pub(crate) fn has_flag(history: &History, operation: &Operation, name: &str) -> 
 }
 
 /// The reason why an object with this operation is not judged: the model does not have it.
-pub(super) fn foreign(history: &History, operation: &Operation) -> String {
+pub(crate) fn foreign(history: &History, operation: &Operation) -> String {
     let f = visible(history.function(operation), FUNCTION_CHARS_MAX);
     format!("`{f}` on line {} is not an operation of this model", operation.invoke_line())
 }

@@ -18,8 +18,8 @@ use super::breach::Words;
 use super::object::{Act, Object};
 use super::{Breach, Exhibit, Rule, Ruling};
 use crate::history::History;
+use crate::history::by_key::ByKey;
 use crate::history::operation::{Operation, Outcome};
-use crate::linearizability::ByKey;
 use crate::model::Value;
 use crate::sorting::LightSort as _;
 

@@ -12,7 +12,7 @@ use super::breach::Words;
 use super::object::{Act, Object};
 use super::{Breach, Exhibit, Rule, Ruling};
 use crate::history::History;
-use crate::linearizability::ByKey;
+use crate::history::by_key::ByKey;
 use crate::model::ModelChoice;
 use crate::sorting::LightSort as _;
 

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 
 use super::account::final_reads_began_ns;
-use super::finding::{Class, RuleFinding};
 use super::timeline::Timeline;
+use crate::finding::{Class, RuleFinding};
 use crate::history::History;
 use crate::history::operation::{Function, Operation, Outcome};
 use crate::transactions::{Level, Order};

@@ -5,9 +5,9 @@
 //! it is seen, because only the harness knows what it has just done to the process; the word stands
 //! in the history.
 
-use super::finding::{Class, RuleFinding};
 use super::timeline::{NodeExit, Readiness, Timeline, WaitedAfter};
 use crate::escape::visible;
+use crate::finding::{Class, RuleFinding};
 use crate::seconds::seconds;
 
 const RULE: &str = "crash";

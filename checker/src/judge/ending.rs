@@ -4,9 +4,9 @@
 //! A prefix of a history is causally closed (docs/internals/history.md), so what it proves
 //! broken stays broken; that nothing is broken in it says nothing about what was never recorded.
 
-use super::finding::RuleFinding;
 use super::timeline::{SeenOnline, Timeline};
 use crate::escape::visible;
+use crate::finding::RuleFinding;
 use crate::history::mark::EndReason;
 use crate::seconds::seconds;
 use crate::verdict::Verdict;

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use super::account::vacuous;
 use super::interpretations::in_all_readings;
 use super::linearizable::{Chosen, Examination, findings_with_witness};
 use super::timeline::Timeline;
 use super::{Judged, Judgement, Traces, vacuity, with_all_rules};
 use crate::escape::visible;
+use crate::finding::vacuous;
 use crate::formats::interpret::Interpretations;
 use crate::history::History;
 use crate::history::operation::Outcome;

@@ -3,8 +3,8 @@
 //!
 //! Source: docs/verdicts.md.
 
-use super::finding::RuleFinding;
 use super::timeline::Timeline;
+use crate::finding::RuleFinding;
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 

@@ -5,11 +5,11 @@ use std::num::NonZeroU8;
 
 use rustc_hash::FxHashMap;
 
-use super::finding::RuleFinding;
 use super::linearizable::{Chosen, Judging};
 use super::{
     Judgement, Promised, Traces, judge_promised, judge_with, key_value, misfit, strangers,
 };
+use crate::finding::RuleFinding;
 use crate::formats::Order;
 use crate::formats::interpret::{
     Elements, Interpretation, Interpretations, Nulls, Unwritten, has_ranges, initial_flag,

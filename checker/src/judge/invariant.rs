@@ -1,10 +1,9 @@
 //! The rule of a model whose objects need no order, as one finding for all objects: which is broken
 //! first, how many more are, what was never observed. It bears the model's name.
 
-use super::account::vacuous;
-use super::finding::{Class, RuleFinding};
 use super::linearizable::{Examination, undecided};
 use super::vacuity::RECORD_READS;
+use crate::finding::{Class, RuleFinding, vacuous};
 use crate::history::History;
 use crate::invariants::{Rule, unpolled_messages};
 use crate::linearizability::{ObjectResult, Witness, first_violation_of};

@@ -4,12 +4,11 @@
 //! was promised, a strictly serializable history is valid whatever it was, one that breaks read
 //! committed is invalid, and between the two the answer is unknown and names the levels.
 
-use super::account::vacuous;
-use super::finding::{Class, RuleFinding};
 use super::linearizable::{Examination, Judging};
 use super::timeline::{Injection, Timeline};
 use super::vacuity::RECORD_READS;
 use super::{Judged, Judgement, Promised, operations};
+use crate::finding::{Class, RuleFinding, vacuous};
 use crate::formats::interpret::initial_flag;
 use crate::history::History;
 use crate::history::mark::PROMISES;

@@ -3,9 +3,9 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::finding::RuleFinding;
 use super::linearizable::{self, Examination, Judging};
 use super::{Judged, Judgement, Promised, isolation};
+use crate::finding::RuleFinding;
 use crate::formats::FieldNames;
 use crate::history::History;
 use crate::history::annotations::{Annotations, UncheckedField};

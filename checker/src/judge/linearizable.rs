@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::finding::{Class, RuleFinding};
 use super::invariant;
+use crate::finding::{Class, RuleFinding};
+use crate::formats::edn_text;
 use crate::history::History;
 use crate::invariants::Rule;
 use crate::linearizability::general::EXTERNAL_ALGORITHM;
@@ -146,7 +147,7 @@ pub(super) fn findings(
     }
     let violation = first_violation_of(&examination.objects);
     let witness = violation.and_then(|object| object.witness(history, examination.model));
-    let witness = witness.map(|witness| witness.quoting_file(history));
+    let witness = witness.map(|witness| witness.quoting_file(history, edn_text));
     let promise = if is_of_transactions(history, examination.model) {
         "strictly serializable"
     } else {

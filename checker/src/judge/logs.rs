@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use super::crash::never_started;
-use super::finding::{Class, RuleFinding};
 use super::timeline::Timeline;
 use crate::escape::visible;
+use crate::finding::{Class, RuleFinding};
 use crate::history::History;
 use crate::history::logged::Logged;
 use crate::seconds::seconds;

@@ -1,7 +1,7 @@
 //! The rule that every word of the harness can be read: an exit, a stage or an end that cannot may
 //! have been the finding that decides.
 
-use super::finding::RuleFinding;
+use crate::finding::RuleFinding;
 use crate::history::History;
 use crate::history::mark::Header;
 use crate::verdict::Verdict;

@@ -6,12 +6,13 @@
 use rustc_hash::FxHashSet;
 
 use super::Judgement;
-use super::finding::RuleFinding;
 use super::strangers::OWN_MODEL;
 use crate::escape::visible;
-use crate::formats::interpret::{Interpretation, Interpretations, REAL_NULL, Spellings};
+use crate::finding::RuleFinding;
+use crate::formats::interpret::{Interpretation, Interpretations, Spellings};
 use crate::history::History;
 use crate::history::operation::{Function, Operation, Outcome};
+use crate::history::value_text::REAL_NULL;
 use crate::history::values::ValueId;
 use crate::model::{ModelChoice, Value};
 use crate::verdict::Verdict;

@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
-use super::finding::RuleFinding;
 use super::linearizable::{Chosen, Examination, Judging, chosen};
 use super::timeline::Timeline;
 use super::{Judged, Promised, what_clients_saw};
 use crate::escape::visible;
+use crate::finding::RuleFinding;
 use crate::history::History;
 use crate::history::parts::{PARTS, Part, SEATS, cover, left_out, parts};
 use crate::model::ModelChoice;

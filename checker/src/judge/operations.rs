@@ -6,11 +6,11 @@
 
 use rustc_hash::FxHashSet;
 
-use super::finding::RuleFinding;
 use super::isolation::{NO_ORDER, RULE, named, of_levels};
 use super::linearizable::{Examination, Judging, chosen};
 use super::timeline::Timeline;
 use super::{Judged, Promised};
+use crate::finding::RuleFinding;
 use crate::history::History;
 use crate::history::operation::{Function, Operation};
 use crate::model::ModelChoice;

@@ -14,11 +14,10 @@
 
 use serde_json::Value;
 
-use super::account::vacuous;
-use super::finding::RuleFinding;
 use super::idle::{Effect, effect, majority_together};
 use super::timeline::{Injection, Timeline};
 use super::vacuity::RULE;
+use crate::finding::{RuleFinding, vacuous};
 use crate::history::mark::Header;
 use crate::trace::raft::RaftRules;
 

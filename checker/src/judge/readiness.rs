@@ -6,8 +6,8 @@
 //! never held up: a starved machine makes any store look dead.
 
 use super::crash::log_evidence;
-use super::finding::{Class, RuleFinding};
 use super::timeline::{Injection, Readiness, Timeline, WaitedAfter};
+use crate::finding::{Class, RuleFinding};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 

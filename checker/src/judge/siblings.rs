@@ -1,7 +1,7 @@
 //! The rule of keys that hold several values, as findings of all keys together. See
 //! [`crate::siblings`].
 
-use super::finding::{Class, RuleFinding};
+use crate::finding::{Class, RuleFinding};
 use crate::history::History;
 use crate::history::operation::{KeyId, Operation};
 use crate::model::Value;

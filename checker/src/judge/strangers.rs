@@ -2,8 +2,8 @@
 //! be, with the option that says it.
 
 use super::Judgement;
-use super::finding::RuleFinding;
 use crate::escape::visible;
+use crate::finding::RuleFinding;
 use crate::formats::{FieldNames, is_function};
 use crate::history::History;
 use crate::history::operation::{Function, Outcome};

@@ -7,10 +7,10 @@
 
 use std::collections::BTreeSet;
 
-use super::finding::{Class, RuleFinding};
 use super::readiness::STALL_MS;
 use super::timeline::{Injection, Timeline};
 use super::vacuity::is_conclusive;
+use crate::finding::{Class, RuleFinding};
 use crate::history::History;
 use crate::history::mark::Header;
 use crate::seconds::seconds;

@@ -2,11 +2,11 @@
 //!
 //! A recorded run has to show much more: see [`account`](super::account).
 
-use super::account::vacuous;
-use super::finding::RuleFinding;
 use super::fruitless;
-use crate::formats::interpret::{has_ranges, has_read};
+use crate::finding::{RuleFinding, vacuous};
+use crate::formats::interpret::has_ranges;
 use crate::history::History;
+use crate::history::micro_operations::has_read;
 use crate::history::operation::{Operation, Outcome};
 use crate::history::values::ValueId;
 use crate::model::Value;

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 use super::general::{Answer, ModelProof};
 use super::meaning::Facts;
 use super::shared::judged;
-use super::{Budget, ByKey, Ended, KeyResult, ObjectResult, Options, Proof, key, prepared};
+use super::{Budget, Ended, KeyResult, ObjectResult, Options, Proof, key, prepared};
 use crate::history::History;
+use crate::history::by_key::ByKey;
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
 

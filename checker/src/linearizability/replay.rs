@@ -9,11 +9,12 @@ use std::borrow::Cow;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::general::{claims_and_windows, interval, meaning};
+use super::general::{claims_and_windows, meaning};
 use super::object_proof::ObjectProof;
 use super::told::{has_lists, returns_numbers};
 use super::verify as registers;
 use crate::history::History;
+use crate::history::interval::interval;
 use crate::history::operation::{KeyId, Operation};
 use crate::model::{
     Call, CasRegister, Counter, KvInPlace, Lists, Model, ModelChoice, Mutex, Queue, Register,

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 use super::{Call, Foreign, Kv, KvOp, Model, RegisterOp, Touches, Value};
-use crate::formats::interpret::REAL_NULL;
 use crate::history::History;
 use crate::history::annotations::KeyDetail;
 use crate::history::operation::{MISMATCH, Operation, Outcome};
+use crate::history::value_text::REAL_NULL;
 use crate::history::values::ValueId;
 
 /// The operations of one history with their [`KeyDetail`]s.

@@ -11,8 +11,8 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::interned::Texts;
 use super::open::script::Script;
 use super::times::sessions;
-use crate::formats::interpret::REAL_NULL;
 pub use crate::history::operation::Outcome;
+use crate::history::value_text::REAL_NULL;
 
 /// The number of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

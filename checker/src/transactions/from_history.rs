@@ -5,8 +5,8 @@ use serde_json::value::RawValue;
 
 use super::data::{Builder, Ended, Outcome, Refused, Seen, Transactions};
 use super::open;
-use crate::formats::interpret::{Part, is_answered_otherwise, steps};
 use crate::history::History;
+use crate::history::micro_operations::{Part, is_answered_otherwise, steps};
 use crate::history::operation::Operation;
 use crate::history::values::ValueId;
 use crate::sorting::LightSort as _;

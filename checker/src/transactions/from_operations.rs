@@ -10,8 +10,8 @@ use serde_json::value::RawValue;
 
 use super::data::{Builder, Ended, Outcome, Refused, Seen, Transactions};
 use super::from_history::{builder_for, ended, of_history};
-use crate::formats::interpret::Part;
 use crate::history::History;
+use crate::history::micro_operations::Part;
 use crate::history::operation::{Function, Operation};
 use crate::history::values::ValueId;
 

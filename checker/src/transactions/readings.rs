@@ -8,7 +8,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::data::{
     Builder, Ended, Key, Outcome, Packed, Refused, Seen, Step, Transaction, Transactions, Value,
 };
-use crate::formats::interpret::number_of;
+use crate::history::value_text::number_of;
 use crate::sorting::LightSort as _;
 
 /// Reads that tell whether clients return what was written.

@@ -7,8 +7,8 @@ mod oracle;
 mod random;
 mod simulated;
 
+use crate::finding::RuleFinding;
 use crate::history::History;
-use crate::judge::RuleFinding;
 use crate::verdict::Verdict;
 
 fn findings(history: &History, reads_hold: bool, restless: Option<&str>) -> Vec<RuleFinding> {

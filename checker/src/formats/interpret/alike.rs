@@ -8,11 +8,13 @@
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::initial::OF_COUNTERS;
-use super::transactions::{Part, TXN, parts, rewritten};
+use super::transactions::{TXN, rewritten};
 use super::{events, wrapped};
 use crate::formats::text::whole;
 use crate::history::History;
+use crate::history::micro_operations::{Part, parts};
 use crate::history::operation::{Function, Operation, Outcome};
+use crate::history::value_text::number_of;
 use crate::history::values::{Entry, ValueId};
 
 /// Whether two spellings are one value.
@@ -208,23 +210,6 @@ fn text_length(text: &str) -> usize {
     }
     text.len()
 }
-
-/// The integer or truth value that a string holds, spelled as itself. White space around it is the
-/// client's: many a shell adds the end of a line.
-pub(crate) fn number_of(item: &str) -> Option<&str> {
-    let mut inner = item.strip_prefix('"')?.strip_suffix('"')?.trim_matches(' ');
-    while let Some(shorter) = SPACES.iter().find_map(|space| inner.strip_suffix(space)) {
-        inner = shorter.trim_end_matches(' ');
-    }
-    if matches!(inner, "true" | "false") {
-        return Some(inner);
-    }
-    let inner = inner.strip_suffix(".0").unwrap_or(inner);
-    (inner.parse::<i64>().ok()?.to_string() == inner).then_some(inner)
-}
-
-/// White space as JSON spells it in a string.
-const SPACES: [&str; 3] = ["\\n", "\\r", "\\t"];
 
 /// How [`json`](crate::formats::edn::json) tells a fraction that is whole.
 const FRACTION: &str = "{\"float\":\"";

@@ -6,14 +6,15 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::alike::number_of;
 use super::layers::without;
-use super::transactions::{Part, TXN, steps};
+use super::transactions::TXN;
 use super::wrapped::Around;
 use crate::escape::visible;
 use crate::history::History;
 use crate::history::feeds::{Content, Feeds, Item, What, content};
+use crate::history::micro_operations::{Part, steps};
 use crate::history::operation::Operation;
+use crate::history::value_text::number_of;
 
 /// Values that are looked at to find what stands around them.
 const SAMPLE: usize = 32;

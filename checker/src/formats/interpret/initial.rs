@@ -5,18 +5,17 @@ use std::collections::BTreeSet;
 
 use rustc_hash::FxHashSet;
 
-use super::transactions::{Part, TXN, rewritten, steps};
+use super::transactions::{TXN, rewritten};
 use super::{Given, at_line};
 use crate::formats::Format;
 use crate::formats::edn::Form;
 use crate::formats::edn::json::{form_of, json_of};
 use crate::history::error::{ReadError, ReadErrorKind};
+use crate::history::micro_operations::{Part, steps};
 use crate::history::operation::{Function, KeyId, Operation, Outcome, SmallId};
+use crate::history::value_text::REAL_NULL;
 use crate::history::values::{DEPTH_MAX, ValueId};
 use crate::history::{History, replace_nulls};
-
-/// What stands for a null that is a value, where registers begin with another.
-pub(crate) const REAL_NULL: &str = "{\"nil\":null}";
 
 /// Functions of registers and of transactions over them.
 const OF_REGISTERS: [&str; 2] = [TXN, "append"];

@@ -9,12 +9,13 @@
 use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
 
-use super::{at_line, transactions};
+use super::at_line;
 use crate::formats::Format;
 use crate::formats::edn::json::form_of;
 use crate::formats::keys::name_of;
 use crate::history::History;
 use crate::history::error::{ReadError, ReadErrorKind};
+use crate::history::micro_operations;
 use crate::history::operation::{Function, KeyId, Operation, Outcome};
 use crate::history::values::ValueId;
 
@@ -55,7 +56,7 @@ impl Tuples {
             let names_its_key = |operation: &Operation| {
                 let rest = history.values.pair(operation.argument).map(|(_, rest)| rest);
                 // Steps like `[:r 0 nil]` give no value either.
-                let has_steps = |rest| transactions::parts(&history.value(rest)).is_some();
+                let has_steps = |rest| micro_operations::parts(&history.value(rest)).is_some();
                 match history.function(operation) {
                     "read" => rest.is_some_and(|rest| is_nothing(history, rest) || has_steps(rest)),
                     "txn" => rest.is_some_and(has_steps),

@@ -25,22 +25,18 @@ mod wrapped;
 use std::cell::RefCell;
 
 pub use self::alike::Spellings;
-pub(crate) use self::alike::{number_of, told as told_of_spelling};
+pub(crate) use self::alike::told as told_of_spelling;
 pub(super) use self::answers::is_acknowledgement;
 pub use self::answers::with_returned_elements;
 pub(crate) use self::answers::{Elements, returned_elements};
 pub(super) use self::begins::add_turns;
 pub(crate) use self::failures::MayHaveFailed;
-pub(crate) use self::initial::REAL_NULL;
 pub use self::initial::{Nulls, flag as initial_flag, with_count, with_initial};
 use self::keys::Tuples;
 pub use self::order::Order;
 pub(super) use self::possible_key::PossibleKey;
 pub(super) use self::questions::with_all_answers;
 use self::readings::Read;
-pub(crate) use self::transactions::{
-    Part, has_read, is_answered_otherwise, keys_of, name_of, steps,
-};
 pub(crate) use self::unwritten::has_ranges;
 pub use self::unwritten::{Unwritten, with_first_writes};
 use super::normalize::{self, Context, Question};
@@ -49,6 +45,7 @@ use super::{FieldNames, Format, Independent, ReadOptions, listed};
 use crate::history::History;
 use crate::history::error::{ReadError, ReadErrorKind};
 use crate::history::line::UNNAMED;
+use crate::history::micro_operations;
 use crate::history::operation::{Function, Operation, Outcome, SmallId, UNSAID};
 use crate::history::values::ValueId;
 
@@ -165,7 +162,7 @@ fn interpretations(
         Independent::Auto => {
             let seen = Tuples::of(&raw);
             let is_txn = |operation: &Operation| {
-                transactions::parts(&raw.value(operation.argument)).is_some()
+                micro_operations::parts(&raw.value(operation.argument)).is_some()
             };
             if !raw.operations.first().is_some_and(is_txn) {
                 notes.extend(seen.note(given.format));

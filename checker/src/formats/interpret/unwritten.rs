@@ -6,8 +6,9 @@ use std::hash::Hash;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::initial::{Appended, insert, is_read};
-use super::transactions::{TXN, parts};
+use super::transactions::TXN;
 use crate::history::History;
+use crate::history::micro_operations::parts;
 use crate::history::operation::{Function, KeyId, Operation, Outcome, SmallId};
 use crate::history::values::ValueId;
 

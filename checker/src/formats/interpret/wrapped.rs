@@ -11,9 +11,10 @@ use super::alike::plain;
 use super::answers::doubt;
 use super::initial::OF_COUNTERS;
 use super::layers::{Layers, elements, layers_around, without};
-use super::transactions::{Part, TXN, parts, rewritten};
+use super::transactions::{TXN, rewritten};
 use crate::escape::visible;
 use crate::history::History;
+use crate::history::micro_operations::{Part, parts};
 use crate::history::operation::{Function, Operation, Outcome};
 use crate::history::values::{Entry, ValueId};
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
 
-use crate::formats::interpret::name_of;
 use crate::history::History;
+use crate::history::value_text::name_of;
 use crate::invariants::breach::shown;
 use crate::invariants::object::{Act, Object};
 

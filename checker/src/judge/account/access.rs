@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::formats::interpret::keys_of;
 use crate::history::History;
 use crate::history::mark::MODEL;
+use crate::history::micro_operations::keys_of;
 use crate::history::operation::{Function, Operation};
 use crate::history::parts::{Part, SEATS, parts};
 use crate::model::ModelChoice;

@@ -21,13 +21,13 @@ pub(super) use self::final_reads::final_reads_began_ns;
 pub use self::final_reads::{WITHOUT_CLIENTS, WorkloadAccount};
 pub use self::leaders::{LEADER_CLAIM, LEADER_WATCH};
 pub use self::load::OPERATIONS_MIN;
-use super::finding::RuleFinding;
 use super::reach;
 use super::timeline::Timeline;
 use super::vacuity::RULE;
+pub use crate::finding::REMEDY;
+use crate::finding::{RuleFinding, vacuous};
 use crate::history::History;
 use crate::history::mark::Header;
-use crate::verdict::Verdict;
 
 /// Longest list of objects or nodes that a message spells out.
 const NAMES_MAX: usize = 5;
@@ -126,14 +126,6 @@ impl Account {
         let (message, remedy) = (message.into(), remedy.into());
         self.gaps.push(Gap { message, remedy, withholds_valid: false });
     }
-}
-
-/// The start of the evidence line that tells the user what to do about a `VACUOUS` finding.
-pub const REMEDY: &str = "remedy: ";
-
-/// A `VACUOUS` finding with its remedy.
-pub(crate) fn vacuous(rule: &str, message: &str, remedy: &str) -> RuleFinding {
-    RuleFinding::new(rule, Verdict::Vacuous, message).with_evidence([format!("{REMEDY}{remedy}")])
 }
 
 /// The remedy for a store that did not serve in time after the faults.

@@ -18,8 +18,8 @@ use std::borrow::Cow;
 use rustc_hash::FxHashMap;
 
 use super::elements::{self, Item, Table, each_item};
-use super::problem::{NEVER, interval};
 use crate::history::History;
+use crate::history::interval::{NEVER, interval};
 use crate::history::operation::{Function, Operation, Outcome};
 use crate::model::Value;
 

@@ -12,10 +12,11 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::problem::{interval, meaning};
+use super::problem::meaning;
 use super::verify::claims;
 use super::{ModelChoice, Refusal};
 use crate::history::History;
+use crate::history::interval::interval;
 use crate::model::{
     Call, Counter, CounterOp, Model, Mutex, MutexOp, Queue, QueueOp, Set, SetOp, Value,
 };

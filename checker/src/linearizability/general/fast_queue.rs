@@ -22,7 +22,8 @@ use std::collections::{BTreeSet, BinaryHeap};
 use rustc_hash::FxHashMap;
 
 use super::fast::Fast;
-use super::problem::{NEVER, Problem};
+use super::problem::Problem;
+use crate::history::interval::NEVER;
 use crate::model::{QueueOp, Value};
 
 /// A closed interval; the item it is of.

@@ -26,6 +26,7 @@ mod external;
 mod fast;
 mod fast_counter;
 mod fast_queue;
+pub(crate) mod invariant;
 mod parts;
 mod pending;
 mod problem;
@@ -42,7 +43,6 @@ mod texts;
 
 pub use self::claim::Claim;
 pub(crate) use self::external::{ALGORITHM as EXTERNAL_ALGORITHM, Counterexample, check_external};
-pub(crate) use self::problem::interval;
 pub(super) use self::problem::meaning;
 pub(super) use self::proof::claims_and_windows;
 pub use self::proof::{ModelProof, WindowProof};
@@ -55,12 +55,12 @@ use rustc_hash::FxHashSet;
 
 use self::fast::{Algorithm, Fast};
 use self::parts::Part;
-use self::problem::{NEVER, Problem};
+use self::problem::Problem;
 use self::search::{Outcome, Progress, search};
 use crate::escape::visible;
 use crate::history::History;
+use crate::history::interval::NEVER;
 use crate::history::operation::KeyId;
-use crate::invariants;
 use crate::linearizability::budget::{Budget, Ended, Meter};
 pub use crate::model::ModelChoice;
 use crate::model::{CasRegister, Counter, Model, Mutex, Queue, Register, Value};
@@ -142,7 +142,7 @@ pub fn check_model(
         ModelChoice::Set => sets::check(history, options),
         ModelChoice::Queue => check_with(history, &Queue, &[aspects], options),
         ModelChoice::Mutex => check_with(history, &Mutex, &[], options),
-        invariant => invariants::check(history, invariant, options),
+        invariant => invariant::check(history, invariant, options),
     }
 }
 

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use super::problem::{Item, interval, meaning};
+use super::problem::{Item, meaning};
 use crate::history::History;
+use crate::history::interval::interval;
 use crate::history::operation::{KeyId, Operation};
 use crate::model::{Call, Foreign, Model, Touches, Value};
 

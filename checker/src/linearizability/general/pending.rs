@@ -5,7 +5,8 @@
 //! first return in it may come next. An operation that need not happen has no return; such ones
 //! wait in a queue per class, since of equal ones the earliest may always stand for the others.
 
-use super::problem::{NEVER, Problem};
+use super::problem::Problem;
+use crate::history::interval::NEVER;
 
 /// No operation.
 const NONE: u32 = u32::MAX;

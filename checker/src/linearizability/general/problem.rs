@@ -3,12 +3,9 @@
 
 use rustc_hash::FxHashMap;
 
-use crate::history::History;
-use crate::history::operation::{Operation, Outcome};
+use crate::history::interval::NEVER;
+use crate::history::operation::Outcome;
 use crate::model::{Call, Foreign, Model, Value};
-
-/// The return of an operation that need not happen: its outcome is unknown.
-pub(super) const NEVER: i64 = i64::MAX;
 
 /// One operation that says something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,19 +44,6 @@ pub(in crate::linearizability) fn meaning<M: Model>(
         Outcome::Unknown => Ok(model.read(call)?.filter(|op| !model.observes(op))),
         Outcome::Ok => model.read(call),
     }
-}
-
-/// The interval of an operation. A definite failure that tells something was executed between its
-/// two times, like an `ok`.
-pub(crate) fn interval(history: &History, operation: &Operation) -> (i64, i64) {
-    let finite = |time_ns: u64| i64::try_from(time_ns).unwrap_or(NEVER - 1).min(NEVER - 1);
-    let returned_ns = match operation.returned_ns() {
-        Some(returned_ns) if operation.outcome != Outcome::Unknown => {
-            finite(returned_ns.saturating_add(history.clock_error_ns()))
-        }
-        _ => NEVER,
-    };
-    (finite(operation.invoked_ns), returned_ns)
 }
 
 impl<Op: Clone + Eq + std::hash::Hash> Problem<Op> {

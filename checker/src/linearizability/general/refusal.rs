@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use super::problem::{NEVER, Problem};
+use super::problem::Problem;
 use super::search::{Outcome, search};
 use super::verify;
+use crate::history::interval::NEVER;
 use crate::linearizability::budget::Meter;
 use crate::model::{Model, Value};
 use crate::sorting::LightSort as _;

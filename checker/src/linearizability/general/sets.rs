@@ -7,10 +7,11 @@ use super::parts::{self, Part};
 use super::problem::Problem;
 use super::{Answer, ModelResult, Refusal, ended, refusal, result_of, verify, weight};
 use crate::history::History;
+use crate::history::by_key::ByKey;
 use crate::history::operation::{Function, KeyId, Outcome};
+use crate::linearizability::Options;
 use crate::linearizability::budget::Meter;
 use crate::linearizability::shared::judged;
-use crate::linearizability::{ByKey, Options};
 use crate::model::{Set, SetOp};
 
 /// Judges every object, in the order of their first operations.

@@ -6,16 +6,18 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use super::parts::{self, Part};
-use super::problem::{NEVER, Problem};
+use super::problem::Problem;
 use super::refusal::{FORCE_CONFIGURATIONS_MAX, Refusal};
 use super::texts::{self, Told, Window};
 use super::{Answer, Confirmed, ModelResult, result_of, verify};
 use crate::history::History;
+use crate::history::by_key::ByKey;
+use crate::history::interval::NEVER;
 use crate::history::operation::{Function, KeyId, Operation};
 use crate::history::values::ValueId;
 use crate::linearizability::meaning::Facts;
 use crate::linearizability::shared::judged;
-use crate::linearizability::{Budget, ByKey, ObjectResult, Options, check_key, objects};
+use crate::linearizability::{Budget, ObjectResult, Options, check_key, objects};
 use crate::model::{Kv, KvOp};
 
 /// An object. Where keys are all that tells objects apart, its operations are not yet read in the

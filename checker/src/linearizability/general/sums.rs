@@ -14,7 +14,8 @@
 use std::collections::BTreeSet;
 
 use super::fast::Fast;
-use super::problem::{NEVER, Problem};
+use super::problem::Problem;
+use crate::history::interval::NEVER;
 use crate::linearizability::budget::{Ended, Meter};
 use crate::model::CounterOp;
 

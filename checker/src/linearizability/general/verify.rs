@@ -11,9 +11,10 @@ use std::any::type_name;
 use std::collections::HashSet;
 use std::rc::Rc;
 
-use super::problem::{NEVER, Problem, interval, meaning};
+use super::problem::{Problem, meaning};
 use super::refusal::Refusal;
 use crate::history::History;
+use crate::history::interval::{NEVER, interval};
 use crate::model::{Call, Kv, KvInPlace, Model, Set, Value};
 
 /// Why a proof does not hold.

@@ -5,9 +5,9 @@
 use super::simulate::{Fault, Flags, simulate, write};
 use crate::formats::{ReadOptions, read};
 use crate::history::History;
+use crate::history::by_key::ByKey;
 use crate::history::testing::rounds;
 use crate::history::values::ValueId;
-use crate::linearizability::ByKey;
 use crate::linearizability::budget::{Budget, Meter};
 use crate::linearizability::check;
 use crate::linearizability::frontier::{Found, Item, Register, search};

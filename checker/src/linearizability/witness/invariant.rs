@@ -4,8 +4,8 @@ use super::model::{number_processes, numbered, of_general, subject, sum_of};
 use super::{Heart, Witness, WitnessOperation, show};
 use crate::history::History;
 use crate::history::operation::Operation;
-use crate::invariants::{self, Breach, Exhibit, SEEK_TO_BEGINNING, has_flag};
-use crate::linearizability::general::ModelResult;
+use crate::invariants::{Breach, Exhibit, SEEK_TO_BEGINNING, has_flag};
+use crate::linearizability::general::{ModelResult, invariant};
 use crate::model::ModelChoice;
 use crate::seconds::digits_of;
 use crate::sorting::LightSort as _;
@@ -17,7 +17,7 @@ impl Witness {
         choice: ModelChoice,
         result: &ModelResult,
     ) -> Option<Witness> {
-        let breach = invariants::breach(history, choice, result)?;
+        let breach = invariant::breach(history, choice, result)?;
         Some(Witness::of_breach(history, choice, result, breach))
     }
 

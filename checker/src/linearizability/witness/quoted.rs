@@ -2,7 +2,6 @@
 
 use super::{SHOWN_CHARS_MAX, Witness, WitnessOperation};
 use crate::escape::visible;
-use crate::formats::edn_text;
 use crate::history::History;
 use crate::history::annotations::Annotations;
 use crate::history::operation::{Operation, Outcome};
@@ -13,7 +12,13 @@ const QUOTED_MAX: usize = 8;
 impl Witness {
     /// The witness with the values as the file has them, and with the fields that gave its operations
     /// their meaning.
-    pub(crate) fn quoting_file(mut self, history: &History) -> Witness {
+    ///
+    /// `edn_text` converts a value from JSON to EDN, for a history that was read from EDN.
+    pub(crate) fn quoting_file(
+        mut self,
+        history: &History,
+        edn_text: fn(&str) -> String,
+    ) -> Witness {
         let Some(annotations) = history.annotations() else { return self };
         let find = |shown: &WitnessOperation| {
             let mut operations = history.operations.iter();
@@ -34,13 +39,13 @@ impl Witness {
             self.because.push(note.to_owned());
         }
         if annotations.is_edn {
-            self.spell_as_edn();
+            self.spell_as_edn(edn_text);
         }
         self
     }
 
     /// Keywords, sets and maps are kept as JSON, which their file does not have.
-    fn spell_as_edn(&mut self) {
+    fn spell_as_edn(&mut self, edn_text: fn(&str) -> String) {
         let values = self.operations.iter().flat_map(|it| [Some(&it.value), it.asked.as_ref()]);
         let values = values.flatten().filter(|json| json.contains('{') || json.contains("\":"));
         let spelling = |json: &String| {

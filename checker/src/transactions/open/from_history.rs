@@ -7,8 +7,9 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use serde_json::value::RawValue;
 
 use super::script::{Act, Addition, Held, Script, Unjudged, of_list};
-use crate::formats::interpret::{Part, REAL_NULL, is_answered_otherwise, name_of, steps};
 use crate::history::History;
+use crate::history::micro_operations::{Part, is_answered_otherwise, steps};
+use crate::history::value_text::{REAL_NULL, name_of};
 use crate::sorting::LightSort as _;
 use crate::transactions::data::{Builder, Key, Outcome, Refused, Transactions};
 use crate::transactions::from_history::ended;

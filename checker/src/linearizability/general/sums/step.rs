@@ -2,7 +2,7 @@
 
 use super::reach::Reach;
 use super::{Add, Set, Sets, Sums};
-use crate::linearizability::general::problem::NEVER;
+use crate::history::interval::NEVER;
 
 /// The additions that a set of a sum may still take.
 pub(super) struct Near {

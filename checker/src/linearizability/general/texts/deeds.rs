@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 
 use crate::history::History;
+use crate::history::interval::{NEVER, interval};
 use crate::history::operation::{Function, Operation, Outcome};
 use crate::history::values::ValueId;
-use crate::linearizability::general::problem::{NEVER, interval};
 
 /// One operation. The text is as JSON has it between its quotes: each character is written by
 /// itself, so texts begin and end alike exactly if what is written of them does.

@@ -4,9 +4,9 @@
 use std::collections::HashSet;
 
 use super::super::claim::{Claim, Seen, seen, tells};
-use super::super::problem::NEVER;
 use super::{Rejection, require};
 use crate::history::History;
+use crate::history::interval::NEVER;
 use crate::model::{
     Counter, CounterOp, ModelChoice, Mutex, MutexOp, Queue, QueueOp, Set, SetOp, Value,
 };

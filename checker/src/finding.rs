@@ -73,3 +73,11 @@ impl RuleFinding {
         self
     }
 }
+
+/// The start of the evidence line that tells the user what to do about a `VACUOUS` finding.
+pub const REMEDY: &str = "remedy: ";
+
+/// A `VACUOUS` finding with its remedy.
+pub(crate) fn vacuous(rule: &str, message: &str, remedy: &str) -> RuleFinding {
+    RuleFinding::new(rule, Verdict::Vacuous, message).with_evidence([format!("{REMEDY}{remedy}")])
+}

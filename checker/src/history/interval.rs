@@ -1,0 +1,21 @@
+//! Computes the closed interval of time in which an operation can have taken effect, allowing for
+//! clock error and for unknown outcomes.
+
+use super::History;
+use super::operation::{Operation, Outcome};
+
+/// The return of an operation that need not happen: its outcome is unknown.
+pub(crate) const NEVER: i64 = i64::MAX;
+
+/// The interval of an operation. A definite failure that tells something was executed between its
+/// two times, like an `ok`.
+pub(crate) fn interval(history: &History, operation: &Operation) -> (i64, i64) {
+    let finite = |time_ns: u64| i64::try_from(time_ns).unwrap_or(NEVER - 1).min(NEVER - 1);
+    let returned_ns = match operation.returned_ns() {
+        Some(returned_ns) if operation.outcome != Outcome::Unknown => {
+            finite(returned_ns.saturating_add(history.clock_error_ns()))
+        }
+        _ => NEVER,
+    };
+    (finite(operation.invoked_ns), returned_ns)
+}
