@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::{Duration, Instant};
 
-use crate::process::with_descendants;
+use crate::process_table::with_descendants;
 
 /// How many times as long a limit may become.
 pub const MOST: u32 = 5;

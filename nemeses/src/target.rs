@@ -3,9 +3,7 @@
 //!
 //! A plan cannot know who leads in its eleventh second. So it says "the leader", or gives an order
 //! in which to look for a node that is up; the choice is settled at run time from what the harness
-//! observed, without any chance, and stored (`target/settle.rs`).
-
-mod settle;
+//! observed, without any chance, and stored (`fault/settle.rs`).
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -14,10 +12,6 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-pub(crate) use self::settle::{
-    check_all, check_choice, check_names, first_fit, no_key, unless_down, unless_down_or_paused,
-    unless_spare, with_newcomers,
-};
 use crate::word::{Tagged, also_words, word_or_table};
 
 /// One node, as far as faults care.

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 pub use self::change::{Change, differing};
 use crate::balancer::BalancerTrouble;
 use crate::clock::Skew;
+pub use crate::compose::Compose;
 use crate::disk::Trouble;
 use crate::limits::Limits;
 use crate::link::{CLIENTS, Pair, Quality};
@@ -71,28 +72,6 @@ pub struct State {
 
 fn is_well(balancer: &BalancerTrouble) -> bool {
     *balancer == BalancerTrouble::default()
-}
-
-/// What is asked of one mechanism. By default nothing: that is healthy.
-pub trait Compose: Default {
-    /// Asks for `other` as well. Whatever the order, nothing that was asked for becomes milder.
-    fn and(&mut self, other: &Self);
-}
-
-/// Whoever is named by one of them.
-impl<T: Ord + Clone> Compose for BTreeSet<T> {
-    fn and(&mut self, other: &Self) {
-        self.extend(other.iter().cloned());
-    }
-}
-
-/// Whoever is named by one of them, with what both ask for.
-impl<K: Ord + Clone, V: Compose> Compose for BTreeMap<K, V> {
-    fn and(&mut self, other: &Self) {
-        for (name, value) in other {
-            self.entry(name.clone()).or_default().and(value);
-        }
-    }
 }
 
 impl Compose for State {

@@ -40,8 +40,8 @@ use serde::{Deserialize, Serialize};
 
 use self::flows::Flows;
 pub use self::probe::{BalancerProbe, BalancerReport, Through};
+use crate::compose::Compose;
 use crate::netlink::Netlink;
-use crate::world::Compose;
 use crate::{Error, Result, netns};
 
 /// How many ports of the balancer tell connections to one node apart. Few, so that they are soon

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::world::Compose;
+use crate::compose::Compose;
 
 /// Ten years: beyond it a clock says nothing new, and sums of some faults stay within 64 bits of
 /// nanoseconds.

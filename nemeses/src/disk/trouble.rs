@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules::Cut;
-use crate::world::Compose;
+use crate::compose::Compose;
 
 /// A class of disk operations that a fault can affect.
 #[derive(

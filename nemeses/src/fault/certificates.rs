@@ -4,10 +4,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::family::{Family, Scene, hits_target};
+use super::settle::unless_down_or_paused;
 use super::{Fault, FaultInfo, Mechanism, Resolved};
 use crate::capability::Capability;
 use crate::ordered::Gather;
-use crate::target::{Skipped, TargetChoice, unless_down_or_paused};
+use crate::target::{Skipped, TargetChoice};
 use crate::world::State;
 
 pub(super) const CERTIFICATES: FaultInfo = FaultInfo {

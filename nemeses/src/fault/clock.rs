@@ -5,10 +5,11 @@ use serde::{Deserialize, Serialize};
 
 use super::dice::Dice;
 use super::family::{Family, Scene, hits_target};
+use super::settle::unless_down;
 use super::{Fault, FaultInfo, Mechanism, Resolved};
 use crate::clock::{Skew, Strobe};
 use crate::ordered::Gather;
-use crate::target::{Skipped, TargetChoice, unless_down};
+use crate::target::{Skipped, TargetChoice};
 use crate::world::State;
 
 pub(super) const CLOCK: FaultInfo = FaultInfo {

@@ -9,8 +9,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::family::{Family, Scene};
+use super::settle::unless_down_or_paused;
 use super::{Fault, FaultInfo, Mechanism, Resolved};
-use crate::target::{Skipped, TargetChoice, unless_down_or_paused};
+use crate::target::{Skipped, TargetChoice};
 use crate::world::State;
 
 /// Runs a user-defined command to inject a fault, and a second command to heal it.

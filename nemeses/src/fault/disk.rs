@@ -12,12 +12,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::family::{Family, Scene, hits_no_target, hits_target};
+use super::settle::{check_names, unless_down};
 use super::{Asks, Fault, FaultInfo, Mechanism, Resolved};
 use crate::capability::Capability;
+use crate::compose::Compose;
 use crate::disk::{Operation, SyncTrouble, Trouble};
 use crate::ordered::Gather;
-use crate::target::{Skipped, TargetChoice, check_names, unless_down};
-use crate::world::{Compose, State};
+use crate::target::{Skipped, TargetChoice};
+use crate::world::State;
 
 const LIFE: &[Capability] = &[Capability::Kill, Capability::Restart];
 

@@ -1,10 +1,11 @@
 //! What every kind of fault can do, and the checks that all of them share.
 
+use super::settle::check_choice;
 use super::{FaultInfo, Pulse, Resolved};
 use crate::capability::Capability;
 use crate::disk::Trouble;
 use crate::link::Quality;
-use crate::target::{Roles, Skipped, TargetChoice, check_choice};
+use crate::target::{Roles, Skipped, TargetChoice};
 use crate::topology::Topology;
 use crate::world::State;
 

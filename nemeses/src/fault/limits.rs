@@ -4,11 +4,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::family::{Family, Scene, hits_target};
+use super::settle::unless_down;
 use super::{Fault, FaultInfo, Mechanism, Resolved};
 use crate::capability::Capability;
 use crate::limits::{Controller, Limits};
 use crate::ordered::Gather;
-use crate::target::{Skipped, TargetChoice, unless_down};
+use crate::target::{Skipped, TargetChoice};
 use crate::world::State;
 
 pub(super) const CPU: FaultInfo = FaultInfo {

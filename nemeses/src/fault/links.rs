@@ -9,10 +9,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::family::{Asks, Family, Scene, hits_no_target};
+use super::settle::{check_choice, unless_down};
 use super::{Dice, Fault, FaultInfo, Mechanism, Resolved};
 use crate::link::{Burst, CLIENTS, Gate, Pair, Quality, Rate, Reorder};
 use crate::ordered::Gather;
-use crate::target::{KeyRoles, Skipped, TargetChoice, check_choice, unless_down};
+use crate::target::{KeyRoles, Skipped, TargetChoice};
 use crate::world::State;
 
 /// A hundredth is seen in some thousand packets; more than this is a cut, for which there are other

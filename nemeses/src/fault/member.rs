@@ -4,13 +4,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::family::{Asks, Family, Scene, hits_no_target, hits_target};
+use super::settle::{check_all, check_names, unless_down_or_paused, unless_spare};
 use super::{Fault, FaultInfo, Mechanism, Resolved};
 use crate::capability::Capability;
 use crate::ordered::Gather;
 use crate::partition;
-use crate::target::{
-    Skipped, TargetChoice, check_all, check_names, unless_down_or_paused, unless_spare,
-};
+use crate::target::{Skipped, TargetChoice};
 use crate::world::State;
 
 pub(super) const TRANSFER: FaultInfo = FaultInfo {

@@ -24,6 +24,7 @@ pub mod member;
 pub mod partition;
 pub mod process;
 mod resolved;
+mod settle;
 pub mod spare;
 #[cfg(test)]
 mod tests;

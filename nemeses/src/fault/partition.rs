@@ -4,14 +4,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::family::{Asks, Family, Scene};
+use super::settle::{
+    check_all, check_choice, check_names, first_fit, no_key, unless_down, with_newcomers,
+};
 use super::{Dice, Fault, FaultInfo, Mechanism, Resolved};
 use crate::capability::Capability;
 use crate::ordered::Gather;
 use crate::partition::{self, Cuts};
-use crate::target::{
-    Skipped, TargetChoice, check_all, check_choice, check_names, first_fit, no_key, unless_down,
-    with_newcomers,
-};
+use crate::target::{Skipped, TargetChoice};
 use crate::world::State;
 
 pub(super) const PARTITION: FaultInfo = FaultInfo {

@@ -13,10 +13,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::family::{Family, Ground, Scene, hits_no_target, hits_target};
+use super::settle::{unless_down, unless_spare};
 use super::{Fault, FaultInfo, Mechanism, Resolved};
 use crate::capability::Capability;
 use crate::ordered::Gather;
-use crate::target::{Skipped, TargetChoice, unless_down, unless_spare};
+use crate::target::{Skipped, TargetChoice};
 use crate::world::State;
 
 pub(super) const GROW: FaultInfo = FaultInfo {

@@ -10,7 +10,7 @@ use std::fs;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde::{Deserialize, Serialize};
 
-use crate::process::processes_of;
+use crate::process_table::processes_of;
 use crate::{Error, Result};
 
 /// The limits of a node's processes before they were lowered, to be given back.

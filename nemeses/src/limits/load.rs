@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::NodeGroup;
 use crate::patience::Patience;
 use crate::pidfd::Pidfd;
-use crate::process::processes_of;
+use crate::process_table::processes_of;
 use crate::{Error, Result};
 
 /// One burn: three periods, so that one of them is whole wherever it begins.

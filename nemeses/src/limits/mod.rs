@@ -26,7 +26,7 @@ pub use node::NodeGroup;
 
 use serde::{Deserialize, Serialize};
 
-use crate::world::Compose;
+use crate::compose::Compose;
 
 /// What a node may use; by default all there is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

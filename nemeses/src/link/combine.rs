@@ -6,8 +6,8 @@
 //! The rule does not care which fault came first.
 
 use super::quality::{Burst, Gate, Quality, Rate, Reorder, either_ppm};
+use crate::compose::Compose;
 use crate::ordered::Gather;
-use crate::world::Compose;
 
 impl Compose for Quality {
     fn and(&mut self, other: &Quality) {

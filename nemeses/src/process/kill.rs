@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-use super::processes_of;
 use crate::Result;
 use crate::patience::Patience;
 use crate::pidfd::Pidfd;
+use crate::process_table::processes_of;
 
 /// What a kill did, and its proof.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,15 +9,13 @@
 
 pub mod kill;
 pub mod pause;
-mod table;
 
 pub use kill::{Killed, kill, kill_and};
 pub use pause::{Paused, is_paused, pause, pause_and, resume};
-pub use table::processes_of;
-pub(crate) use table::with_descendants;
 
 use crate::Result;
 use crate::pidfd::Pidfd;
+pub use crate::process_table::processes_of;
 
 /// The signals a harness sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

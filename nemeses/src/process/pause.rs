@@ -17,10 +17,10 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-use super::table::{Process, family, has_stop_pending};
 use crate::Result;
 use crate::patience::Patience;
 use crate::pidfd::Pidfd;
+use crate::process_table::{Process, family, has_stop_pending};
 
 /// First pause between two looks at the table; it doubles.
 const LOOK_MIN: Duration = Duration::from_micros(100);

@@ -8,7 +8,6 @@
 //! A process can have only one listener. If the node has a disk, the disk's server receives all calls
 //! and forwards the others to the init.
 
-pub(crate) mod listener;
 mod waits;
 
 use std::fs::File;
@@ -17,10 +16,10 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use self::listener::{Call, Listener, Rule};
 pub use self::waits::UNMOVED_WAIT;
 use self::waits::Waits;
 use crate::error::{Error, Result};
+use crate::seccomp::{Call, Listener, Rule};
 
 /// What the disk's server needs to answer a node's calls; see
 /// [`Disk::heed_calls`](crate::disk::Disk::heed_calls).

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
-use super::listener::{Call, Condition, Listener, Rule};
 use crate::clock::{read_slot, true_ns};
+use crate::seccomp::{Call, Condition, Listener, Rule};
 
 /// The start of the line in a node's log that names a call whose deadline a clock fault did not move.
 pub const UNMOVED_WAIT: &str = "squall: a clock fault does not move the deadline of ";

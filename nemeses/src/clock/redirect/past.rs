@@ -22,7 +22,7 @@ use super::follow::{EVENT_STOP, is_stop, unless_gone};
 use super::raw;
 use super::vdso::mapping;
 use crate::clock::Past;
-use crate::process::processes_of;
+use crate::process_table::processes_of;
 use crate::{Error, Result};
 
 /// Pause when no thread has stopped: short against a round trip of a node.

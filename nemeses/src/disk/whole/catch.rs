@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::paths;
 use crate::error::{Error, Result};
-use crate::syscalls::listener::{Listener, Rule};
+use crate::seccomp::{Listener, Rule};
 
 /// The calls that sync a whole disk.
 pub(crate) fn rules() -> [Rule; 2] {

@@ -14,7 +14,7 @@ use crate::disk::core::errno;
 use crate::disk::mount::KIND;
 use crate::disk::serve::{Disk, Shared};
 use crate::error::{Error, Result};
-use crate::syscalls::listener::{Call, Listener};
+use crate::seccomp::{Call, Listener};
 
 /// How long the last process of a node may take to end after its init. Kernels before 5.9 do not
 /// say when it has.

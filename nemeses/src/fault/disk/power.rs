@@ -7,9 +7,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::LIFE;
 use crate::disk::{Cut, Trouble};
 use crate::fault::family::{Family, Scene};
+use crate::fault::settle::{check_choice, unless_down};
 use crate::fault::{Asks, Dice, Fault, FaultInfo, Mechanism, Resolved};
 use crate::ordered::Gather;
-use crate::target::{Several, Skipped, TargetChoice, check_choice, unless_down};
+use crate::target::{Several, Skipped, TargetChoice};
 use crate::word::{Tagged, also_words, word_or_table};
 use crate::world::State;
 

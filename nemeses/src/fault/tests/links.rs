@@ -6,11 +6,12 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 use super::nodes;
+use crate::compose::Compose;
 use crate::fault::{Dice, Fault, Resolved};
 use crate::link::{Pair, Quality};
 use crate::partition;
 use crate::target::{Roles, Skipped};
-use crate::world::{Compose, State};
+use crate::world::State;
 
 fn fault(text: &str) -> Fault {
     let fault: Fault = serde_json::from_str(text).unwrap();

@@ -48,7 +48,7 @@ impl Call {
         head.into_iter().chain(self.arguments).flat_map(u64::to_ne_bytes).collect()
     }
 
-    pub(super) fn from_bytes(bytes: &[u8; Call::BYTES]) -> Call {
+    pub(crate) fn from_bytes(bytes: &[u8; Call::BYTES]) -> Call {
         let word = |index: usize| u64::from_ne_bytes(bytes.as_chunks().0[index]);
         Call {
             id: word(0),
@@ -64,7 +64,7 @@ impl Call {
     }
 
     /// The memory of the calling process.
-    pub(super) fn memory(&self) -> io::Result<File> {
+    pub(crate) fn memory(&self) -> io::Result<File> {
         File::open(format!("/proc/{}/mem", self.thread))
     }
 }
@@ -144,7 +144,7 @@ impl Listener {
     }
 
     /// Whether a call still waits: a signal may have ended it.
-    pub(super) fn is_waiting(&self, call: &Call) -> bool {
+    pub(crate) fn is_waiting(&self, call: &Call) -> bool {
         // SAFETY: the kernel reads the number, which outlives the call.
         unsafe {
             libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_ID_VALID, &raw const call.id)

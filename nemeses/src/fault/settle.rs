@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{KeyRoles, Roles, Several, Skipped, TargetChoice};
-use crate::fault::{Asks, Scene};
+use super::{Asks, Scene};
 use crate::ordered::Gather;
+use crate::target::{KeyRoles, Roles, Several, Skipped, TargetChoice};
 use crate::world::State;
 
 impl TargetChoice {

@@ -35,16 +35,16 @@ pub(crate) fn with_descendants(first: &[u32]) -> BTreeSet<u32> {
 
 /// A live process of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Process {
-    pub(super) pid: u32,
-    pub(super) parent: u32,
+pub(crate) struct Process {
+    pub(crate) pid: u32,
+    pub(crate) parent: u32,
     /// State letters of its live threads, at least one. A process lives on in its threads when the
     /// first of them has ended and shows as a zombie.
-    pub(super) states: Vec<char>,
+    pub(crate) states: Vec<char>,
 }
 
 /// What [`processes_of`] numbers, by number.
-pub(super) fn family(init_pid: u32) -> Result<Vec<Process>> {
+pub(crate) fn family(init_pid: u32) -> Result<Vec<Process>> {
     let parents = read_parents()?;
     let namespace = namespace_of(init_pid);
     let mut inside = BTreeSet::from([init_pid]);
@@ -72,7 +72,7 @@ pub(super) fn family(init_pid: u32) -> Result<Vec<Process>> {
 }
 
 /// Whether a stop signal has been sent to a process that has not taken it yet.
-pub(super) fn has_stop_pending(pid: u32) -> bool {
+pub(crate) fn has_stop_pending(pid: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     status.lines().any(is_pending_stop)
 }
