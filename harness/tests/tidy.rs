@@ -1,6 +1,11 @@
 //! Rules of the house that a compiler does not know: who may depend on whom, headers, and documents
 //! that name real files.
 
+#[path = "tidy/imports.rs"]
+mod imports;
+#[path = "tidy/layers.rs"]
+mod layers;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -116,43 +121,6 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ),
 ];
 
-/// The modules of `harness/src`, from the ground up. Each may use those before it, and no other.
-const FLOORS: &[&str] = &[
-    "build",
-    "codec",
-    "exit",
-    "statistics",
-    "supervise",
-    "tasks",
-    "log",
-    "memory",
-    "patience",
-    "parse",
-    "seed",
-    "client",
-    "results",
-    "image",
-    "release",
-    "sandbox",
-    "systems",
-    "plan",
-    "report",
-    "run",
-    "sim",
-    "exact",
-    "pack",
-    "options",
-    "model_program",
-    "judging",
-    "campaign",
-    "doctor",
-    "cli",
-];
-
-/// The engines in `harness/src/campaign` which use another one. Without those that use it, each is
-/// one folder that can be deleted.
-const ENGINES: &[(&str, &str)] = &[("fuzz", "shrink"), ("gate", "compare"), ("nights", "fuzz")];
-
 /// What the judge must never touch, as it is written in code.
 const FORBIDDEN_IN_CHECKER: &[&str] = &[
     "std::fs",
@@ -248,64 +216,6 @@ fn crates_depend_only_on_what_the_architecture_lets_them_know() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The first names behind a prefix in a file's code, without its tests: `campaign` of
-/// `crate::campaign::Order` behind `crate::`.
-fn names_behind<'a>(text: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-    let code = text.split("#[cfg(test)]").next().unwrap_or_default();
-    let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
-    lines.flat_map(move |line| line.split(prefix).skip(1)).map(|rest| {
-        let end = rest.find(|char: char| !char.is_alphanumeric() && char != '_');
-        &rest[..end.unwrap_or(rest.len())]
-    })
-}
-
-#[test]
-fn modules_of_the_program_use_only_those_below_them() {
-    let source = root().join("harness/src");
-    let place = |module: &str| FLOORS.iter().position(|floor| *floor == module);
-    let mut wrong = Vec::new();
-    let mut seen = BTreeSet::new();
-    for path in files(&source, "rs") {
-        let inner = path.strip_prefix(&source).expect("it is below").display().to_string();
-        if inner == "lib.rs" || inner == "main.rs" || inner.contains("tests") {
-            continue;
-        }
-        let own = inner.split(['/', '.']).next().unwrap_or_default().to_owned();
-        let Some(floor) = place(&own) else {
-            wrong.push(format!("{}: `{own}` has no place in FLOORS", shown(&path)));
-            continue;
-        };
-        let text = read(&path);
-        for used in names_behind(&text, "crate::") {
-            seen.insert((own.clone(), used.to_owned()));
-            if used != own && place(used).is_none_or(|used| used > floor) {
-                wrong.push(format!("{}: `{own}` may not use `{used}`", shown(&path)));
-            }
-        }
-    }
-    assert!(seen.len() > 60, "the test must see what modules use: {seen:?}");
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-}
-
-#[test]
-fn an_engine_can_be_deleted_again() {
-    let campaign = root().join("harness/src/campaign");
-    let is_folder = |name: &&str| !name.is_empty() && campaign.join(name).is_dir();
-    let mut uses = BTreeSet::new();
-    for path in files(&campaign, "rs") {
-        let inner = path.strip_prefix(&campaign).expect("it is below").display().to_string();
-        let own = inner.split('/').next().unwrap_or_default().to_owned();
-        let text = read(&path);
-        for used in names_behind(&text, "crate::campaign::").filter(is_folder) {
-            if used != own && !inner.contains("tests") {
-                uses.insert((own.clone(), used.to_owned()));
-            }
-        }
-    }
-    let allowed = ENGINES.iter().map(|(one, other)| ((*one).to_owned(), (*other).to_owned()));
-    assert_eq!(uses, allowed.collect());
-}
-
 #[test]
 fn the_judge_has_no_clock_file_network_or_thread_of_its_own() {
     let mut wrong = Vec::new();
@@ -313,7 +223,7 @@ fn the_judge_has_no_clock_file_network_or_thread_of_its_own() {
     assert!(sources.len() > 5, "the test must see the checker's sources");
     for path in sources {
         let text = read(&path);
-        let code = text.split("#[cfg(test)]").next().unwrap_or_default();
+        let code = imports::non_test_tokens(&text).concat();
         for word in FORBIDDEN_IN_CHECKER {
             let allowed = word.contains("thread") && shown(&path) == MAY_START_THREADS;
             if code.contains(word) && !allowed {
@@ -330,7 +240,7 @@ fn only_the_command_line_and_the_report_print_to_stdout() {
     for path in files(&root().join("harness/src"), "rs") {
         let name = shown(&path);
         let text = read(&path);
-        let code = text.split("#[cfg(test)]").next().unwrap_or_default();
+        let code = imports::non_test_tokens(&text).concat();
         // The links of the sandbox's chain answer each other through their standard output, which
         // is a pipe there.
         let may_print = ["harness/src/cli", "harness/src/report", "harness/src/sandbox"]
