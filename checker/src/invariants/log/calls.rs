@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
-use crate::formats::interpret::name_of;
 use crate::history::History;
 use crate::history::names::Names;
+use crate::history::value_text::name_of;
 use crate::invariants::breach::shown;
 use crate::invariants::object::{Act, Object};
 
