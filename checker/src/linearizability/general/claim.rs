@@ -116,7 +116,7 @@ pub(super) struct Seen<Op> {
     pub(super) place: usize,
     pub(super) op: Op,
     pub(super) invoked_ns: i64,
-    /// [`NEVER`](super::problem::NEVER) if it need not have happened.
+    /// [`NEVER`](crate::history::interval::NEVER) if it need not have happened.
     pub(super) returned_ns: i64,
 }
 

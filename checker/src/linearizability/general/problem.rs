@@ -10,7 +10,7 @@ use crate::model::{Call, Foreign, Model, Value};
 /// One operation that says something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Item {
-    /// Its place in [`History::operations`].
+    /// Its place in [`History::operations`](crate::history::History::operations).
     pub(super) place: u32,
     pub(super) invoked_ns: i64,
     /// With the clock error added; [`NEVER`] if it need not happen.
