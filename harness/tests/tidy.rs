@@ -110,6 +110,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "serde",
             "serde_json",
             "sha2",
+            "strsim",
             "tar",
             "tempfile",
             "thiserror",

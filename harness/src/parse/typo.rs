@@ -1,6 +1,7 @@
 //! Where a word stands that is wrong, and which one was meant.
 
 use squall_nemeses::FAULTS;
+use strsim::levenshtein;
 
 /// Words that mean the same as one of Squall's, however different they look.
 const SAME: [(&str, &[&str]); 2] = [
@@ -57,13 +58,13 @@ pub(crate) fn suggested_within<'a>(
     let names = names.chain(others);
     // A word in which more than two thirds of the letters differ is another word, not a typo.
     let near = |word: &'_ str| {
-        let edits = distance(wrong, word);
+        let edits = levenshtein(wrong, word);
         (1..=distance_max).contains(&edits) && 3 * edits <= 2 * word.len().min(wrong.len())
     };
     // What the error itself names would fit there.
     let listed = quoted[1..].iter().copied().filter(|word| near(word));
-    let nearest = listed.min_by_key(|word| distance(wrong, word));
-    let named = names.filter(|word| near(word)).min_by_key(|word| distance(wrong, word));
+    let nearest = listed.min_by_key(|word| levenshtein(wrong, word));
+    let named = names.filter(|word| near(word)).min_by_key(|word| levenshtein(wrong, word));
     let Some(meant) = nearest.or(named) else { return error.to_owned() };
     said(error, wrong, meant)
 }
@@ -103,29 +104,9 @@ fn quoted(text: &str) -> Vec<&str> {
     text.split(mark).skip(1).step_by(2).collect()
 }
 
-/// How many letters must be changed, added or left out (Levenshtein 1966).
-fn distance(one: &str, other: &str) -> usize {
-    let mut row: Vec<usize> = (0..=other.chars().count()).collect();
-    for (place, letter) in one.chars().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], place + 1);
-        for (at, its) in other.chars().enumerate() {
-            let changed = diagonal + usize::from(letter != its);
-            diagonal = row[at + 1];
-            row[at + 1] = changed.min(row[at] + 1).min(diagonal + 1);
-        }
-    }
-    row.last().copied().unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn words_differ_by_their_letters() {
-        assert_eq!(distance("leader-hund", "leader-hunt"), 1);
-        assert_eq!((distance("", "abc"), distance("kitten", "sitting")), (3, 3));
-    }
 
     #[test]
     fn a_short_word_is_not_corrected_to_an_unrelated_short_word() {
