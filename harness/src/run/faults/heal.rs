@@ -2,7 +2,6 @@
 //! seen.
 
 use anyhow::Result;
-use squall_checker::history::mark::Stage;
 use squall_nemeses::Resolved;
 use squall_nemeses::switch::Released;
 use tracing::info;
@@ -12,7 +11,7 @@ use super::mechanism::Transition;
 use super::membership::secession::Secession;
 use super::probe::{Healed, Probe};
 use super::pulse::Pulses;
-use super::stages::{Fill, stage, value};
+use super::stages::{StageEvent, record_stage, value};
 use crate::plan::Injection;
 
 /// What happened while a fault was in force.
@@ -45,10 +44,10 @@ impl Engine {
             let held = mechanism.verify_held(resolved, &before).await?;
             if !held.is_empty() {
                 let probe = Probe::of_injection(part, resolved, held);
-                self.history.fault(kind, stage(id, Stage::Probed).probe(value(probe)));
+                record_stage(&self.history, id, kind, StageEvent::Probed(value(probe)));
             }
         }
-        self.history.fault(kind, stage(id, Stage::HealAsked));
+        record_stage(&self.history, id, kind, StageEvent::HealAsked);
         if world.heal(id).is_none() {
             return Ok(()); // healed with all others meanwhile
         }
@@ -68,7 +67,7 @@ impl Engine {
         };
         let probe = value(Healed { probe, beats: pulses, packet, request });
         info!(%probe, "healed");
-        self.history.fault(kind, stage(id, Stage::Healed).probe(probe));
+        record_stage(&self.history, id, kind, StageEvent::Healed(probe));
         Ok(())
     }
 
@@ -124,7 +123,7 @@ impl Engine {
     fn end_together(&self, ids: impl IntoIterator<Item = u64>, probe: Probe) {
         let probe = value(probe);
         for id in ids {
-            self.history.fault("heal-all", stage(id, Stage::Healed).probe(probe.clone()));
+            record_stage(&self.history, id, "heal-all", StageEvent::Healed(probe.clone()));
         }
     }
 }

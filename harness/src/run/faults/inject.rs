@@ -1,7 +1,6 @@
 //! The beginning of a fault: resolved, applied, and seen to take effect.
 
 use anyhow::Result;
-use squall_checker::history::mark::Stage;
 use squall_nemeses::{Change, Fault, Receipt, Resolved};
 use tokio::time::Instant;
 use tracing::info;
@@ -9,7 +8,7 @@ use tracing::info;
 use super::engine::{Engine, Last};
 use super::mechanism::Transition;
 use super::membership::secession::Secession;
-use super::stages::{Fill, skipped, stage, value};
+use super::stages::{StageEvent, record_stage, value};
 use super::triggers::Event;
 use crate::plan::Injection;
 
@@ -34,7 +33,7 @@ impl Engine {
     ) -> Result<Injected> {
         let (id, kind) = (injection.id, injection.fault.kind());
         let mechanism = self.mechanism_of(&injection.fault)?;
-        self.history.fault(kind, stage(id, Stage::Asked).asked(&injection.fault));
+        record_stage(&self.history, id, kind, StageEvent::Asked(&injection.fault));
         let asked = Instant::now();
         let (mut world, resolved) = self.targets.resolve_in_time(injection, event, last).await;
         let waited_ms = u64::try_from(asked.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -75,10 +74,10 @@ impl Engine {
             waited_ms,
             trigger: event.map(Event::receipt),
         };
-        self.history.fault(kind, stage(id, Stage::Applied).resolved(&receipt));
+        record_stage(&self.history, id, kind, StageEvent::Applied(&receipt));
         let probe = value(mechanism.verify_injected(&mut fault).await?);
         info!(%probe, "probed");
-        self.history.fault(kind, stage(id, Stage::Probed).probe(probe));
+        record_stage(&self.history, id, kind, StageEvent::Probed(probe));
         drop(fault);
         Ok(Injected::As(Box::new(resolved), since, secession))
     }
@@ -104,7 +103,7 @@ impl Engine {
     /// Records why a fault was not injected.
     pub(super) fn skip(&self, injection: &Injection, why: String, injected: Injected) -> Injected {
         info!(why, "skipped");
-        self.history.fault(injection.fault.kind(), skipped(injection.id, why));
+        record_stage(&self.history, injection.id, injection.fault.kind(), StageEvent::Skipped(why));
         injected
     }
 }

@@ -6,39 +6,44 @@ use squall_checker::history::mark::{FaultStage, Stage};
 use squall_nemeses::{Fault, Receipt};
 
 use crate::codec;
+use crate::run::record::RecorderHandle;
 
 /// As the history has it.
 pub(in crate::run) fn value(data: impl Serialize) -> Value {
     codec::value(&data)
 }
 
-/// The stage of a fault that was not injected.
-pub(in crate::run) fn skipped(id: u64, why: String) -> FaultStage {
-    FaultStage { reason: Some(why), ..stage(id, Stage::Skipped) }
+/// A stage that a fault has reached, with the data that the history stores for that stage.
+pub(in crate::run) enum StageEvent<'a> {
+    Asked(&'a Fault),
+    /// The fault was not injected, for the given reason.
+    Skipped(String),
+    Applied(&'a Receipt),
+    /// The result of the probe that verifies the injection.
+    Probed(Value),
+    HealAsked,
+    /// The result of the probe that verifies the heal.
+    Healed(Value),
 }
 
-/// A stage with nothing but its number.
-pub(in crate::run) fn stage(id: u64, stage: Stage) -> FaultStage {
-    FaultStage { id, stage, asked: None, resolved: None, probe: None, reason: None }
-}
-
-/// Fills one field of a stage.
-pub(in crate::run) trait Fill {
-    fn asked(self, fault: &Fault) -> FaultStage;
-    fn resolved(self, receipt: &Receipt) -> FaultStage;
-    fn probe(self, probe: Value) -> FaultStage;
-}
-
-impl Fill for FaultStage {
-    fn asked(self, fault: &Fault) -> FaultStage {
-        FaultStage { asked: Some(value(fault)), ..self }
-    }
-
-    fn resolved(self, receipt: &Receipt) -> FaultStage {
-        FaultStage { resolved: Some(value(receipt)), ..self }
-    }
-
-    fn probe(self, probe: Value) -> FaultStage {
-        FaultStage { probe: Some(probe), ..self }
-    }
+/// Records in the history that the fault with the given id and kind has reached a stage.
+pub(in crate::run) fn record_stage(
+    history: &RecorderHandle,
+    id: u64,
+    kind: &str,
+    event: StageEvent<'_>,
+) {
+    let bare =
+        |stage| FaultStage { id, stage, asked: None, resolved: None, probe: None, reason: None };
+    let stage = match event {
+        StageEvent::Asked(fault) => FaultStage { asked: Some(value(fault)), ..bare(Stage::Asked) },
+        StageEvent::Skipped(why) => FaultStage { reason: Some(why), ..bare(Stage::Skipped) },
+        StageEvent::Applied(receipt) => {
+            FaultStage { resolved: Some(value(receipt)), ..bare(Stage::Applied) }
+        }
+        StageEvent::Probed(probe) => FaultStage { probe: Some(probe), ..bare(Stage::Probed) },
+        StageEvent::HealAsked => bare(Stage::HealAsked),
+        StageEvent::Healed(probe) => FaultStage { probe: Some(probe), ..bare(Stage::Healed) },
+    };
+    history.fault(kind, stage);
 }

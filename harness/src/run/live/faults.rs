@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use serde_json::json;
-use squall_checker::history::mark::Stage;
 use squall_nemeses::{Proof, Receipt, Resolved, Roles, World};
 use tokio::time::Instant;
 use tracing::info;
 
 use super::open::Ledger;
 use crate::plan::Injection;
-use crate::run::faults::stages::{Fill, skipped, stage, value};
+use crate::run::faults::stages::{StageEvent, record_stage, value};
 use crate::run::lifeline::StopSwitch;
 use crate::run::record::RecorderHandle;
 use crate::systems::cluster_file::{OwnFaults, Step};
@@ -80,13 +79,13 @@ impl Faults {
         if !self.wait_until(began + Duration::from_millis(injection.at_ms)).await {
             return Ok(());
         }
-        self.history.fault(kind, stage(id, Stage::Asked).asked(&injection.fault));
+        record_stage(&self.history, id, kind, StageEvent::Asked(&injection.fault));
         let asked = Instant::now();
         let resolved = match self.resolve(&injection).await {
             Ok(resolved) => resolved,
             Err(why) => {
                 info!(why, "skipped");
-                self.history.fault(kind, skipped(id, why));
+                record_stage(&self.history, id, kind, StageEvent::Skipped(why));
                 return Ok(());
             }
         };
@@ -103,18 +102,18 @@ impl Faults {
             waited_ms: u64::try_from(asked.elapsed().as_millis()).unwrap_or(u64::MAX),
             trigger: None,
         };
-        self.history.fault(kind, stage(id, Stage::Applied).resolved(&receipt));
+        record_stage(&self.history, id, kind, StageEvent::Applied(&receipt));
         let proofs = self.tell(&faults, Step::Begin).await;
-        self.history.fault(kind, stage(id, Stage::Probed).probe(all(&proofs)));
+        record_stage(&self.history, id, kind, StageEvent::Probed(all(&proofs)));
         self.wait_until(since + Duration::from_millis(injection.for_ms)).await;
-        self.history.fault(kind, stage(id, Stage::HealAsked));
+        record_stage(&self.history, id, kind, StageEvent::HealAsked);
         let proofs = self.tell(&faults, Step::End).await;
         let ok = proofs.iter().all(|proof| proof.ok);
         if ok {
             faults.iter().try_for_each(|fault| self.ledger.end(fault))?;
         }
         self.world().heal(id);
-        self.history.fault(kind, stage(id, Stage::Healed).probe(all(&proofs)));
+        record_stage(&self.history, id, kind, StageEvent::Healed(all(&proofs)));
         Ok(())
     }
 
