@@ -2,9 +2,9 @@
 //!
 //! Simulated runs are too short for that: many of them share a process.
 //!
-//! All that need many runs use a [`Pool`]: `run --runs`, `replay`, `compare`, `gate`, `shrink` and the
-//! zoo. It ends a run that hangs, and a run that dies takes nothing else with it. `fuzz` keeps its
-//! own book of what is under way, as simulated runs and shrinking share its time.
+//! Every command that needs many runs uses a [`Pool`]: `run --runs`, `replay`, `compare`, `gate`,
+//! `shrink`, `fuzz` and `zoo`. The pool kills a run that hangs, and a run that crashes does not
+//! affect the others.
 
 mod batch;
 pub(crate) mod bisect;

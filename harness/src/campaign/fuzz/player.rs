@@ -14,15 +14,13 @@ use super::next::{Chooser, Job, UnderWay};
 use super::record::{Record, RunId, Why};
 use super::shrunk::Shrink;
 use super::store::Store;
-use crate::campaign::deadline::{Deadline, PLANNED_MAX};
-use crate::campaign::{ChildRun, Order, outcomes};
+use crate::campaign::{ChildRun, Done, Order, Pool, outcomes};
 use crate::options::plan::is_cluster_file;
 use crate::report::{Card, stdout};
 use crate::results::coverage::{self, Coverage};
 use crate::results::group;
 use crate::results::left::{Left, last_words};
 use crate::results::{self, LATEST};
-use crate::supervise::Signals;
 use crate::systems::cluster_file::Settings;
 
 /// A simulated run that takes longer hangs.
@@ -34,9 +32,6 @@ const BATCH_MAX: Duration = Duration::from_secs(20);
 
 /// Shortest part of a night that a batch may take.
 const BATCHES_IN_A_NIGHT: u32 = 20;
-
-/// How long runs may take to end in order.
-const STOP_GRACE: Duration = Duration::from_secs(15);
 
 /// Runs that fail at once before the night is given up.
 const TRIES_MAX: usize = 10;
@@ -53,39 +48,19 @@ const BEGUN_MS: u64 = 5_000;
 /// Between two lines that say how far the night is.
 const NEWS: Duration = Duration::from_secs(60);
 
-struct Running {
-    job: Job,
-    began: Instant,
-    child: ChildRun,
-    /// The limit of a real run.
-    deadline: Deadline,
-}
-
 /// A night under way.
 pub(super) struct Player<'a> {
     chooser: Chooser<'a>,
     store: Store,
-    running: Vec<Running>,
     began: Instant,
     news_at: Duration,
     /// Whether only simulated runs are left, which could go on for ever.
     is_ending: bool,
-    /// The longest limit of any run so far.
-    longest_run: Duration,
 }
 
 impl<'a> Player<'a> {
     pub(super) fn new(chooser: Chooser<'a>, store: Store) -> Player<'a> {
-        let (running, began) = (Vec::new(), Instant::now());
-        Player {
-            chooser,
-            store,
-            running,
-            began,
-            news_at: NEWS,
-            is_ending: false,
-            longest_run: PLANNED_MAX,
-        }
+        Player { chooser, store, began: Instant::now(), news_at: NEWS, is_ending: false }
     }
 
     pub(super) fn into_store(self) -> Store {
@@ -94,30 +69,30 @@ impl<'a> Player<'a> {
 
     /// Until the end; whether a person ended it.
     pub(super) fn play(&mut self) -> Result<bool> {
-        let signals = Signals::take()?;
+        let mut pool = Pool::new()?;
         loop {
-            while self.running.len() < self.chooser.options.jobs
-                && let Some(job) = self.next()?
+            while pool.len() < self.chooser.options.jobs
+                && let Some(job) = self.next(&pool)?
             {
-                self.start(job)?;
+                self.start(&mut pool, job)?;
             }
-            if self.running.is_empty() {
+            if pool.len() == 0 {
                 return Ok(false);
             }
             // Fewer than there could be: nothing else is to be begun.
             self.is_ending = !self.chooser.tuning.simulated
-                && self.running.len() < self.chooser.options.jobs
-                && self.running.iter().all(|run| run.job.is_endless());
-            if signals.wait()? > 0 {
-                self.stop(&signals)?;
+                && pool.len() < self.chooser.options.jobs
+                && pool.labels().all(Job::is_endless);
+            if pool.signals().wait()? > 0 {
+                self.stop(&mut pool)?;
                 return Ok(true);
             }
-            self.collect()?;
+            self.collect(&mut pool)?;
             if let Some(why) = self.is_hopeless() {
                 stdout::note(&format!(
                     "stopping the campaign, because none of its first runs could start: {why}"
                 ));
-                self.running.iter_mut().for_each(|run| run.child.end());
+                pool.shut_down();
                 return Ok(false);
             }
             self.tell();
@@ -130,10 +105,10 @@ impl<'a> Player<'a> {
         self.is_ending || budget.is_some_and(|budget| self.began.elapsed() >= budget)
     }
 
-    fn next(&self) -> Result<Option<Job>> {
+    fn next(&self, pool: &Pool<Job>) -> Result<Option<Job>> {
         let mut under_way = UnderWay::default();
-        for run in &self.running {
-            match &run.job {
+        for job in pool.labels() {
+            match job {
                 Job::Run { id, .. } => under_way.runs.push(*id),
                 Job::Batch { id, .. } => under_way.batches.push(*id),
                 Job::Shrink { .. } => under_way.is_shrinking = true,
@@ -144,14 +119,13 @@ impl<'a> Player<'a> {
         self.chooser.next(&self.store, &under_way, self.is_over())
     }
 
-    fn start(&mut self, job: Job) -> Result<()> {
+    fn start(&mut self, pool: &mut Pool<Job>, job: Job) -> Result<()> {
         let out = match &job {
             Job::Run { id, .. } => self.store.scratch(*id),
             Job::Batch { id, .. } => self.store.scratch_of_batch(*id),
             Job::Shrink { .. } => self.store.scratch_of_shrink(),
         };
         fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
-        let deadline = Deadline::start(&out, PLANNED_MAX, Duration::ZERO);
         let child = match &job {
             Job::Shrink { shrink, limit } => match shrink.begin(&self.store, *limit) {
                 Ok(child) => child,
@@ -159,47 +133,32 @@ impl<'a> Player<'a> {
             },
             Job::Batch { words, .. } => ChildRun::simulate(&out, words)?,
             Job::Run { words, .. } => {
-                let says = File::create(out.join("says.txt"))
-                    .context("cannot create the output file of a run")?;
                 let words = words.iter().map(Into::into).collect();
-                ChildRun::start(&out, Order { words, says: Some(says), ..Order::default() })?
+                return pool.start(job, out, Order { words, ..Order::default() });
             }
         };
-        self.running.push(Running { job, began: Instant::now(), child, deadline });
+        pool.adopt(job, out, child);
         Ok(())
     }
 
     /// Asks all runs to end and awaits that; a second signal ends them at once. What was under way
     /// is run again when the night goes on.
-    fn stop(&mut self, signals: &Signals) -> Result<()> {
+    fn stop(&mut self, pool: &mut Pool<Job>) -> Result<()> {
         stdout::note("stopping the runs in progress; press ctrl-C again to exit immediately");
-        self.running.iter().for_each(|run| run.child.ask());
-        let asked = Instant::now();
-        loop {
-            let mut place = 0;
-            while place < self.running.len() {
-                if self.running[place].child.ended()?.is_some() {
-                    let run = self.running.swap_remove(place);
-                    self.set_aside(run)?;
-                } else {
-                    place += 1;
-                }
-            }
-            if self.running.is_empty() {
-                return Ok(());
-            }
-            if signals.wait()? > 0 || asked.elapsed() > STOP_GRACE {
-                self.running.iter_mut().for_each(|run| run.child.kill());
-                let killed: Vec<Running> = self.running.drain(..).collect();
-                return killed.into_iter().try_for_each(|run| self.set_aside(run));
+        pool.interrupt();
+        while pool.len() > 0 {
+            match pool.try_next()? {
+                Some(run) => self.set_aside(run)?,
+                None => pool.handle_signals()?,
             }
         }
+        Ok(())
     }
 
     /// Of what a person ended, only a shrink has something to keep: how far it came.
-    fn set_aside(&mut self, run: Running) -> Result<()> {
-        match run.job {
-            Job::Shrink { shrink, .. } => self.enter_shrink(*shrink, run.began.elapsed(), true),
+    fn set_aside(&mut self, run: Done<Job>) -> Result<()> {
+        match run.what {
+            Job::Shrink { shrink, .. } => self.enter_shrink(*shrink, run.took, true),
             _ => Ok(()),
         }
     }
@@ -219,36 +178,26 @@ impl<'a> Player<'a> {
     }
 
     /// Enters what has ended, and ends what hangs.
-    fn collect(&mut self) -> Result<()> {
-        let mut place = 0;
-        while place < self.running.len() {
-            let hangs = self.hangs(place);
+    fn collect(&mut self, pool: &mut Pool<Job>) -> Result<()> {
+        pool.kill_hung_runs()?;
+        let longest_run = pool.longest_limit();
+        pool.kill_if(|job, elapsed| {
+            self.hangs(job, elapsed, longest_run) || self.is_late(job, elapsed)
+        });
+        while let Some(run) = pool.try_next()? {
             // What it has played by then counts.
-            let is_late = self.is_late(&self.running[place]);
-            let run = &mut self.running[place];
-            if hangs || is_late {
-                run.child.kill();
-            }
-            let Some(status) = run.child.ended()? else {
-                place += 1;
-                continue;
-            };
-            let Running { job, began, mut deadline, .. } = self.running.swap_remove(place);
-            let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-            match job {
-                Job::Shrink { shrink, .. } => {
-                    self.enter_shrink(*shrink, began.elapsed(), false)?;
-                }
+            let is_late = self.is_late(&run.what, run.took);
+            let took_ms = u64::try_from(run.took.as_millis()).unwrap_or(u64::MAX);
+            match run.what {
+                Job::Shrink { shrink, .. } => self.enter_shrink(*shrink, run.took, false)?,
                 Job::Run { id, words, system } => {
-                    let is_saved = status.code().is_none() && deadline.save_violation();
-                    let missed_limit = (hangs && !is_saved).then(|| deadline.limit());
+                    let missed_limit = run.missed_limit.filter(|_| !run.was_cut_off_with_violation);
                     let mut record = self.record(id, words, system, missed_limit);
                     record.took_ms = took_ms;
                     self.enter(record)?;
                 }
                 Job::Batch { id, words } => {
-                    let scratch = self.store.scratch_of_batch(id);
-                    let mut batch = Batch::of(id, &words, outcomes(&scratch));
+                    let mut batch = Batch::of(id, &words, outcomes(&run.out));
                     batch.took_ms = took_ms;
                     batch.died_in = batch.died_in.filter(|_| !is_late);
                     self.tell_of_batch(&batch);
@@ -303,12 +252,12 @@ impl<'a> Player<'a> {
     }
 
     /// Whether a batch of simulated runs has had its time.
-    fn is_late(&self, run: &Running) -> bool {
-        if !matches!(run.job, Job::Batch { .. }) {
+    fn is_late(&self, job: &Job, elapsed: Duration) -> bool {
+        if !matches!(job, Job::Batch { .. }) {
             return false;
         }
-        let is_over = run.job.is_endless() && self.is_over();
-        is_over || (!self.chooser.tuning.simulated && run.began.elapsed() > self.longest_batch())
+        let is_over = job.is_endless() && self.is_over();
+        is_over || (!self.chooser.tuning.simulated && elapsed > self.longest_batch())
     }
 
     fn longest_batch(&self) -> Duration {
@@ -316,15 +265,11 @@ impl<'a> Player<'a> {
         share.map_or(BATCH_MAX, |share| share.clamp(Duration::from_secs(1), BATCH_MAX))
     }
 
-    fn hangs(&mut self, index: usize) -> bool {
-        let run = &mut self.running[index];
-        let elapsed = run.began.elapsed();
-        match run.job {
-            Job::Run { .. } => {
-                self.longest_run = self.longest_run.max(run.deadline.limit());
-                run.deadline.has_passed()
-            }
-            Job::Shrink { limit, .. } => elapsed > limit.most(self.longest_run),
+    fn hangs(&self, job: &Job, elapsed: Duration, longest_run: Duration) -> bool {
+        match *job {
+            // The pool enforces the time limit of a real run.
+            Job::Run { .. } => false,
+            Job::Shrink { limit, .. } => elapsed > limit.most(longest_run),
             Job::Batch { id, .. } => self.is_silent(id) && elapsed > SIMULATED_MAX,
         }
     }
