@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use squall_checker::verdict::Verdict;
 
+use crate::report::words::confidence_interval;
 use crate::results::LATEST;
 use crate::statistics::wilson;
 
@@ -43,13 +44,8 @@ impl Runs {
     pub(super) fn rate(&self) -> String {
         let hits = self.count(Verdict::Invalid);
         let decided = hits + self.count(Verdict::Valid);
-        let (from, to) = wilson(hits, decided);
-        format!(
-            "violations in {hits} of {decided} conclusive runs (95 % confidence interval: {:.0} \
-             to {:.0} %)\n",
-            from * 100.0,
-            to * 100.0
-        )
+        let interval = confidence_interval(wilson(hits, decided));
+        format!("violations in {hits} of {decided} conclusive runs ({interval})\n")
     }
 
     /// One line for the verdict, one for the counts, and one for each run that needs a look.

@@ -20,6 +20,7 @@ use crate::options::upgrade;
 use crate::plan::Plan;
 use crate::report::hints::pasted;
 use crate::report::stdout;
+use crate::report::words::confidence_interval;
 use crate::results::left::{Finding, Left};
 use crate::results::{Input, RunFolder, stored};
 use crate::statistics::{runs_to_refute, wilson};
@@ -426,18 +427,12 @@ impl Seen {
     }
 
     fn text(&self, wanted: Option<&str>) -> String {
-        let (from, to) = wilson(self.hits, self.decided);
+        let interval = confidence_interval(wilson(self.hits, self.decided));
         let what = match wanted {
             Some(rule) => format!("the violation ({rule}) recurred"),
             None => "a violation occurred".to_owned(),
         };
-        let mut text = format!(
-            "{what} in {} of {} runs (95 % confidence interval: {:.0} to {:.0} %)\n",
-            self.hits,
-            self.decided,
-            from * 100.0,
-            to * 100.0
-        );
+        let mut text = format!("{what} in {} of {} runs ({interval})\n", self.hits, self.decided);
         if self.others > 0 {
             text.push_str(&format!("{} other runs found a different violation\n", self.others));
         }

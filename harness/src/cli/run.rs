@@ -31,6 +31,7 @@ use crate::plan::upgrade::UPGRADE_FORMAT;
 use crate::plan::{Plan, fault_info};
 use crate::report::hints::Done;
 use crate::report::stdout;
+use crate::report::words::inflect;
 use crate::results::results_error;
 use crate::results::stored;
 use crate::results::{Input, RunFolder};
@@ -257,9 +258,9 @@ fn refuse_crowd(nodes: u32) -> Result<()> {
     if nodes as usize <= most {
         return Ok(());
     }
-    let plural = if processors == 1 { "" } else { "s" };
+    let cpus = inflect(processors as u64, "CPU");
     Err(usage(
-        format!("{nodes} nodes are too many for {processors} CPU{plural}"),
+        format!("{nodes} nodes are too many for {processors} {cpus}"),
         format!("use at most {most} nodes, or a machine with more CPUs"),
     ))
 }
@@ -367,8 +368,8 @@ fn say_not_here(left_out: &BTreeMap<String, String>) {
         by_reason.entry(why).or_default().push(kind);
     }
     for (why, kinds) in by_reason {
-        let plural = if kinds.len() > 1 { "s" } else { "" };
-        stdout::note(&format!("omitted the fault{plural} {}: {why}", kinds.join(", ")));
+        let faults = inflect(kinds.len() as u64, "fault");
+        stdout::note(&format!("omitted the {faults} {}: {why}", kinds.join(", ")));
     }
 }
 

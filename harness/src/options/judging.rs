@@ -19,7 +19,7 @@ use squall_checker::model::ModelChoice;
 use squall_checker::transactions::Level;
 
 use crate::exit::usage;
-use crate::parse::duration::parse_time_ms;
+use crate::parse::duration::{format_time_ms, parse_time_ms};
 
 /// How to judge.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -159,7 +159,7 @@ impl Deadline {
             format!(
                 "the checker reached its time budget of {} before it finished; raise the limit \
                  with `--budget TIME`, or use a faster machine",
-                time(self.time_ms)
+                format_time_ms(self.time_ms)
             )
         })
     }
@@ -167,15 +167,6 @@ impl Deadline {
     /// How long judging has taken so far.
     pub(crate) fn elapsed(&self) -> Duration {
         self.began.elapsed()
-    }
-}
-
-/// `60s` for what can be said so, else `1500ms`.
-fn time(time_ms: u64) -> String {
-    if time_ms.is_multiple_of(1_000) {
-        format!("{}s", time_ms / 1_000)
-    } else {
-        format!("{time_ms}ms")
     }
 }
 

@@ -23,3 +23,8 @@ pub(crate) fn parse_time_ms(text: &str) -> Result<u64, String> {
         .filter(|ms| (1..=86_400_000).contains(ms))
         .ok_or_else(|| String::from("the time must be between 1ms and 24h"))
 }
+
+/// Formats a time so that [`parse_time_ms`] can read it: `60s` for whole seconds, or else `1500ms`.
+pub(crate) fn format_time_ms(ms: u64) -> String {
+    if ms.is_multiple_of(1_000) { format!("{}s", ms / 1_000) } else { format!("{ms}ms") }
+}

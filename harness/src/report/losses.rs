@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 use squall_checker::history::History;
 use squall_checker::sorting::LightSort as _;
 
-use super::numbers_text::tenths;
-use super::words::{plural, shown};
+use super::words::{plural, shown, tenths};
 use crate::codec;
 
 /// The `f` of the harness's line that holds a [`PowerLoss`].

@@ -6,7 +6,7 @@ use squall_checker::sorting::LightSort as _;
 use super::evidence::Evidence;
 use super::numbers::{FaultRow, Felt, FirstSuccess, LatencyRow, Numbers};
 use super::table::Table;
-use super::words::{count, millis, percent, plural, shortened, shown};
+use super::words::{count, millis, percent, plural, shortened, shown, tenths};
 use super::{Limits, crash_points};
 
 /// Longest name of an operation's kind, a phase or an error, in characters: they may come from a
@@ -97,11 +97,6 @@ fn felt_cells(felt: &Felt) -> [String; 5] {
         of_clients(felt.first_success, felt.first_success_worst_client),
         of_clients(felt.first_success_healed, felt.first_success_healed_worst_client),
     ]
-}
-
-/// Seconds with one decimal: `12.7`.
-pub(super) fn tenths(time_ms: u64) -> String {
-    format!("{}.{}", count(time_ms / 1_000), time_ms % 1_000 / 100)
 }
 
 fn first_success(first: FirstSuccess) -> String {

@@ -15,8 +15,7 @@ use squall_checker::judge::is_conclusive;
 use squall_checker::judge::timeline::Timeline;
 use squall_checker::sorting::LightSort as _;
 
-use super::numbers_text::tenths;
-use super::words::{count, percent};
+use super::words::{count, percent, tenths};
 use crate::client::ANSWERS;
 use crate::plan::{FINAL, POSTED};
 

@@ -52,13 +52,17 @@ pub fn of_kind(number: u64, kind: &str) -> String {
 
 /// A number with its noun: `1 fault`, `14 faults`, `2 histories`, `2 losses`.
 pub fn plural(number: u64, noun: &str) -> String {
-    let many = match noun.strip_suffix('y') {
+    format!("{} {}", count(number), inflect(number, noun))
+}
+
+/// Returns `noun` in the singular if `number` is 1, and in the plural otherwise.
+pub(crate) fn inflect(number: u64, noun: &str) -> String {
+    match noun.strip_suffix('y') {
         _ if number == 1 => noun.to_owned(),
         Some(stem) if !stem.ends_with(['a', 'e', 'o', 'u']) => format!("{stem}ies"),
         _ if noun.ends_with(['s', 'x']) || noun.ends_with("sh") => format!("{noun}es"),
         _ => format!("{noun}s"),
-    };
-    format!("{} {many}", count(number))
+    }
 }
 
 /// Microseconds as milliseconds with three figures or so: `0.420`, `4.20`, `42.0`, `4 200`.
@@ -74,6 +78,11 @@ pub fn millis(time_us: u64) -> String {
 /// Nanoseconds as seconds to the millisecond: `12.118`.
 pub fn seconds(time_ns: u64) -> String {
     format!("{}.{:03}", time_ns / 1_000_000_000, time_ns / 1_000_000 % 1_000)
+}
+
+/// Seconds with one decimal: `12.7`.
+pub(super) fn tenths(time_ms: u64) -> String {
+    format!("{}.{}", count(time_ms / 1_000), time_ms % 1_000 / 100)
 }
 
 /// A part of a whole in percent: `99.2 %`; `100 %` only if it is the whole, `0 %` only if it is
@@ -95,6 +104,23 @@ pub fn percent(part: u64, whole: u64) -> String {
             }
         }
     }
+}
+
+/// Formats a rate from 0 to 1 as a percentage with the given number of decimals: `12.5 %`.
+pub(crate) fn fixed_percent(rate: f64, decimals: usize) -> String {
+    format!("{:.decimals$} %", rate * 100.0)
+}
+
+/// Formats a rate from 0 to 1 as a percentage with two significant digits: `0.20 %`, `17 %`.
+pub(crate) fn significant_percent(rate: f64) -> String {
+    let percent = rate * 100.0;
+    let digits = if percent <= 0.0 { 0.0 } else { (1.0 - percent.log10().floor()).clamp(0.0, 9.0) };
+    fixed_percent(rate, digits as usize)
+}
+
+/// Formats the bounds of a rate in whole percent: `95 % confidence interval: 26 to 66 %`.
+pub(crate) fn confidence_interval((from, to): (f64, f64)) -> String {
+    format!("95 % confidence interval: {:.0} to {:.0} %", from * 100.0, to * 100.0)
 }
 
 /// Text that came from a node, a file or a user, fit for a terminal: control characters are shown,

@@ -8,6 +8,7 @@ use crate::codec;
 use crate::plan::upgrade::{UPGRADE, Upgrade};
 use crate::plan::{PLAN, Plan, node_names};
 use crate::report::debug_build;
+use crate::report::words::inflect;
 use crate::results::RunFolder;
 use crate::run::faults::network::Network;
 use crate::systems::System;
@@ -64,8 +65,8 @@ pub(super) fn describe(plan: &Plan, system: &dyn System, network: &Network) -> S
         spares => format!(" and {spares} spare"),
     };
     let (system, nodes) = (system.describe(), plan.system.nodes());
-    let plural = if nodes == 1 { "" } else { "s" };
-    format!("{system}, {nodes} node{plural}{spares}{domains}{extras}{network}")
+    let noun = inflect(nodes.into(), "node");
+    format!("{system}, {nodes} {noun}{spares}{domains}{extras}{network}")
 }
 
 /// Every process of the run gets a seat of its own: clients first, then the final readers of all

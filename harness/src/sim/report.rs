@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use squall_checker::verdict::Verdict;
 
-use crate::report::words::{count, plural, shown};
+use crate::report::words::{count, plural, shown, significant_percent};
 use crate::results::coverage::{Coverage, describe_rare, rare_states};
 use crate::sim::explore::Outcome;
 use crate::statistics::{rate_at_most, wilson};
@@ -147,8 +147,8 @@ pub(crate) fn text(explored: &Explored) -> String {
             text,
             "    seen in {} (95 % confidence interval: {} to {} of runs)",
             plural(hits.hits, "run"),
-            percent(from),
-            percent(to)
+            significant_percent(from),
+            significant_percent(to)
         );
         let _ =
             writeln!(text, "    reproduce: `{} --runs 1 --seed {}`", explored.command, hits.seed);
@@ -174,7 +174,7 @@ fn facts(explored: &Explored, decided: u64) -> Vec<String> {
         let runs = plural(decided, "run");
         facts.push(format!(
             "no violation in {runs}; with 95 % confidence, the violation rate per run is below {}",
-            percent(bound)
+            significant_percent(bound)
         ));
     }
     for (why, runs) in &explored.undecided {
@@ -212,13 +212,6 @@ pub(crate) fn effects(
         lines.push(format!("rare states never reached: {}", never.join(", ")));
     }
     lines
-}
-
-/// A rate with two figures that say something.
-pub(crate) fn percent(rate: f64) -> String {
-    let percent = rate * 100.0;
-    let digits = if percent <= 0.0 { 0.0 } else { (1.0 - percent.log10().floor()).clamp(0.0, 9.0) };
-    format!("{percent:.*} %", digits as usize)
 }
 
 fn small(number: u64) -> u32 {

@@ -9,9 +9,8 @@ use crate::campaign::fuzz::{Group, Judged, SystemRuns};
 use crate::report::links::{link, of_run};
 use crate::report::page::{Kind, cells, frame, sentence, table};
 use crate::report::run_page::{pill, sign};
-use crate::report::words::{count, plural, shown};
+use crate::report::words::{count, plural, shown, significant_percent};
 use crate::results::coverage::{describe_rare, rare_states};
-use crate::sim::report::percent;
 
 /// The page of a night, which links to the runs that failed; `out` is its folder.
 pub(crate) fn html(night: &Judged, out: &Path) -> String {
@@ -141,10 +140,12 @@ fn proof(night: &Judged) -> Markup {
             count(runs.valid.into()),
             count(runs.invalid.into()),
             count(runs.undecided.into()),
-            format!("below {}", percent(runs.rate_at_most)),
-            format!("below {}", percent(runs.rate_at_most_with_undecided)),
-            runs.unseen
-                .map_or_else(|| "unknown".into(), |unseen| format!("about {}", percent(unseen))),
+            format!("below {}", significant_percent(runs.rate_at_most)),
+            format!("below {}", significant_percent(runs.rate_at_most_with_undecided)),
+            runs.unseen.map_or_else(
+                || "unknown".into(),
+                |unseen| format!("about {}", significant_percent(unseen)),
+            ),
         ];
         (cells(texts), runs.invalid > 0)
     });

@@ -10,8 +10,10 @@ use squall_checker::sorting::LightSort as _;
 
 use crate::campaign::fuzz::known::Known;
 use crate::campaign::fuzz::{Group, Judged, SystemRuns};
-use crate::report::words::{broken, count, plural, shown, wrapped};
-use crate::sim::report::{effects, percent};
+use crate::report::words::{
+    broken, confidence_interval, count, plural, shown, significant_percent, wrapped,
+};
+use crate::sim::report::effects;
 
 /// Faults that are named with a failure.
 const SCENES_MAX: usize = 4;
@@ -228,7 +230,7 @@ fn hidden(night: &Judged) -> String {
     }
     format!(
         "; with so few runs, even a failure that occurs in {} of runs could have been missed",
-        percent(most.min(0.99))
+        significant_percent(most.min(0.99))
     )
 }
 
@@ -239,8 +241,7 @@ fn searched(night: &Judged) -> u64 {
 /// How often a failure was seen, and how often it came again.
 pub(crate) fn rate(group: &Group) -> String {
     let (hits, runs) = group.again;
-    let (from, to) = group.again_rate;
-    let interval = format!("95 % confidence interval: {:.0} to {:.0} %", from * 100.0, to * 100.0);
+    let interval = confidence_interval(group.again_rate);
     let seen = plural(group.hits.into(), "run");
     match (group.hits, runs) {
         (0, 0) => "seen in the simulator; not yet tried on real processes".to_owned(),
@@ -272,12 +273,12 @@ pub(crate) fn scenes(group: &Group) -> Option<String> {
 pub(crate) fn bound(runs: &SystemRuns) -> String {
     let tier = if runs.simulated { " in the simulator" } else { "" };
     let decided = plural(u64::from(runs.valid + runs.invalid), "run");
-    let bound = percent(runs.rate_at_most);
+    let bound = significant_percent(runs.rate_at_most);
     let hidden = match runs.undecided {
         0 => String::new(),
         undecided => format!(
             ", or below {} if the result is assumed to be a violation in the {}",
-            percent(runs.rate_at_most_with_undecided),
+            significant_percent(runs.rate_at_most_with_undecided),
             plural(undecided.into(), "inconclusive run")
         ),
     };
@@ -318,7 +319,7 @@ fn facts(night: &Judged) -> Vec<(String, Vec<String>)> {
             format!(
                 "coverage estimate: if one more run were made, {} of the cluster states that it \
                  reached would be new",
-                percent(unseen)
+                significant_percent(unseen)
             )
         }));
         (bound(runs), more)

@@ -15,6 +15,7 @@ use crate::options::history_file::{self, HistoryArgs};
 use crate::options::plan::read;
 use crate::plan::Plan;
 use crate::report::stdout;
+use crate::report::words::confidence_interval;
 use crate::results::Input;
 use crate::run::faults::triggers::past;
 use crate::sim;
@@ -172,11 +173,9 @@ pub(crate) fn simulate(plan: &Plan, wanted: Option<&Broken>, runs: u32) -> Resul
         hits += u32::from(is_hit);
         first = first.or(is_hit.then_some(seed));
     }
-    let (from, to) = wilson(hits, runs);
-    let (from, to) = (from * 100.0, to * 100.0);
+    let interval = confidence_interval(wilson(hits, runs));
     stdout::print(&format!(
-        "the violation reproduced in {hits} of {runs} simulated runs (95 % confidence interval: \
-         {from:.0} to {to:.0} %)\n"
+        "the violation reproduced in {hits} of {runs} simulated runs ({interval})\n"
     ));
     if let Some(seed) = first {
         stdout::print(&format!(

@@ -13,6 +13,7 @@ use super::{Clue, Cut};
 use crate::codec;
 use crate::exit::usage;
 use crate::plan::Plan;
+use crate::report::words::confidence_interval;
 use crate::results::RunFolder;
 use crate::results::group::{identity, shape};
 use crate::results::left::witness;
@@ -37,12 +38,8 @@ pub(crate) struct Rate {
 impl Rate {
     /// The rate in percent with its interval of 95 %: `9 of 20 runs (26 to 66 % at 95 %)`.
     pub(crate) fn text(self) -> String {
-        let (from, to) = wilson(self.hits, self.runs);
-        let (from, to) = (from * 100.0, to * 100.0);
-        format!(
-            "{} of {} runs (95 % confidence interval: {from:.0} to {to:.0} %)",
-            self.hits, self.runs
-        )
+        let interval = confidence_interval(wilson(self.hits, self.runs));
+        format!("{} of {} runs ({interval})", self.hits, self.runs)
     }
 }
 

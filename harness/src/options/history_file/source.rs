@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::memory;
 use crate::report::stdout;
+use crate::report::words::inflect;
 use crate::results::{self, STANDARD_INPUT};
 
 /// Bytes that are kept of a file. Most files that are read twice end sooner.
@@ -51,7 +52,7 @@ impl Source {
             let parts = results::parts(path);
             if parts.len() > 1 {
                 let n_clients = parts.iter().filter(|part| !part.ends_with("watch.json")).count();
-                let clients = if n_clients == 1 { "client" } else { "clients" };
+                let clients = inflect(n_clients as u64, "client");
                 stdout::note(&format!(
                     "combined the operations of {n_clients} {clients} into one history"
                 ));

@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::Result;
+use crate::parse::duration::format_time_ms;
 use crate::systems::rhythm::Rhythm;
 
 /// Another time may be a quarter longer, and then is rounded up to this.
@@ -55,8 +56,7 @@ impl Times {
 
 /// A time as a cluster file has it, with a margin.
 fn in_file(measured_ms: u64) -> String {
-    let ms = (measured_ms * 5 / 4).max(1).next_multiple_of(GRAIN_MS);
-    if ms.is_multiple_of(1_000) { format!("{}s", ms / 1_000) } else { format!("{ms}ms") }
+    format_time_ms((measured_ms * 5 / 4).max(1).next_multiple_of(GRAIN_MS))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-use crate::parse::duration::parse_time_ms;
+use crate::parse::duration::{format_time_ms, parse_time_ms};
 
 /// Longer than this no store may take: a run with it would not end.
 const MS_MAX: u64 = 600_000;
@@ -36,10 +36,7 @@ impl TryFrom<String> for Span {
 
 impl From<Span> for String {
     fn from(span: Span) -> String {
-        match span.0 {
-            ms if ms % 1_000 == 0 => format!("{}s", ms / 1_000),
-            ms => format!("{ms}ms"),
-        }
+        format_time_ms(span.0)
     }
 }
 

@@ -22,7 +22,7 @@ use crate::campaign::compare::{
 use crate::codec;
 use crate::report::debug_build;
 use crate::report::table::Table;
-use crate::report::words::{COLUMNS, plural, shown, wrapped};
+use crate::report::words::{COLUMNS, fixed_percent, plural, shown, wrapped};
 
 /// What is said of a comparison, in whatever form.
 pub(crate) struct Report<'a> {
@@ -189,7 +189,7 @@ fn theory(cell: &Cell) -> &'static str {
 }
 
 fn percent(share: Option<f64>, digits: usize) -> String {
-    share.map_or_else(|| "-".into(), |share| format!("{:.digits$} %", share * 100.0))
+    share.map_or_else(|| "-".into(), |share| fixed_percent(share, digits))
 }
 
 fn number(value: Option<f64>) -> String {
